@@ -29,6 +29,10 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $value }} partitions have no leader that runs, so clients cannot use them"
+          description: >-
+            Start the brokers of their replicas. If a broker or its disk is lost for good, the partitions wait for you.
+            `ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions`
+            ends the wait, and gives up the records that no running replica has.
       - alert: PartitionsBelowMinInSyncReplicas
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m

@@ -8,8 +8,8 @@ import pytest
 
 from harness.disks import logs
 from harness.disks.calls import failing_calls
+from harness.disks.client import error_in, produce_body
 from harness.disks.logs import DAMAGES
-from harness.disks.machines import QUICK
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
 from harness.wire import requests
@@ -40,8 +40,6 @@ def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
     leader, *followers = machines.brokers
     machines.kill(*followers)
     numbers.write(8)
-    # After two sessions, the next kill is no longer a common crash.
-    machines.watch(seconds=2 * int(QUICK["broker.session.timeout.ms"]) / 1000)
     machines.kill(leader)
     machines.boot(*followers)
     machines.until("the end of its session", lambda: numbers.leader(followers[0]) != leader.number)
@@ -145,7 +143,7 @@ def test_elects_when_only_replaced_records_precede_a_hole(new_machines):
     numbers.assert_everywhere(22)
 
 
-# ---- the timeout ends the wait after a common crash
+# ---- a crash of all replicas
 
 
 def crash_and_leave_leader_away(machines, numbers) -> None:
@@ -160,33 +158,58 @@ def crash_and_leave_leader_away(machines, numbers) -> None:
     machines.kill(leader)
 
 
-def assert_follower_leads(machines, numbers) -> None:
-    machines.until("a new leader", lambda: numbers.leader(machines.nodes[3]) in (3, 4))
+@pytest.mark.parametrize("min_isr", [1, 2])
+def test_waits_for_the_operator_when_the_leader_stays_away(new_machines, min_isr):
+    """The timeout has passed, but the follower may have lost records in its crash. Only the leader could tell."""
+    machines, numbers = start(new_machines, 2, min_isr)
+    crash_and_leave_leader_away(machines, numbers)
+    follower = machines.nodes[3]
+    numbers.assert_no_election(follower)
+    numbers.elect_uncleanly()
+    machines.until("a new leader", lambda: numbers.leader(follower) == follower.number)
     machines.boot()
     numbers.assert_everywhere(20)
 
 
-@pytest.mark.parametrize("min_isr", [1, 2])
-def test_elects_when_two_replicas_crashed_together(new_machines, min_isr):
-    machines, numbers = start(new_machines, 2, min_isr, timeout_ms=1000)
-    crash_and_leave_leader_away(machines, numbers)
-    assert_follower_leads(machines, numbers)
+def test_elects_after_timeout_when_a_lagging_replica_stays_away(new_machines):
+    """Only the metadata tells the next controller which replicas were in sync."""
+    machines, numbers = start(new_machines, 3, min_isr=2, timeout_ms=1000)
+    *in_sync, lagging = machines.brokers
+    machines.terminate(lagging)
+    numbers.write(8)
+    machines.kill(*in_sync)
+    machines.boot(in_sync[0])
+    machines.kill(*machines.controllers)
+    machines.boot(*machines.controllers, in_sync[1])
+    assert numbers.read(28) == list(range(28))
 
 
-def test_elects_when_controller_changes_during_wait(new_machines):
-    """The first controller has seen the crashes. Only the second one has a timeout that the test can wait for."""
-    machines, numbers = start(new_machines, 3, min_isr=2, timeout_ms=3_600_000)
-    crash_and_leave_leader_away(machines, numbers)
+def test_keeps_committed_record_when_its_leader_loses_its_disk(new_machines):
+    """This is figure 8 of the Raft paper. A replaced leader has a record of a newer epoch at the same offset."""
+    machines = new_machines("1+3", overrides={"broker.session.timeout.ms": "6000"})
+    (first, replaced, third), numbers = machines.brokers, Numbers(machines, [2, 3, 4], {"min.insync.replicas": "2"})
 
-    def is_crash_recorded() -> bool:
-        answer = numbers.client.ask(machines.nodes[3], "DescribeTopicPartitions", 0, {"Topics": [{"Name": TOPIC}]})
-        (state,) = answer["Topics"][0]["Partitions"]
-        return len(state["LastKnownElr"]) > 1
+    def append(node, batch: bytes) -> None:
+        body = produce_body({PARTITION: batch}, acks=1)
+        machines.until(f"{node} to lead", lambda: not error_in(numbers.client.ask(node, "Produce", 8, body)))
 
-    machines.until("several replicas in LastKnownElr", is_crash_recorded)
-    (controller,) = machines.controllers
-    machines.kill(controller)
-    controller.overrides[TIMEOUT] = "1000"
-    controller.configure()
-    machines.boot(controller)
-    assert_follower_leads(machines, numbers)
+    numbers.write(5)
+    replaced.pause()
+    machines.watch(seconds=1)  # Its last fetch must end without the next record.
+    append(first, numbers.next_batch())
+    machines.until("the copy of the record", lambda: 5 in numbers.stored(third))
+    third.pause()
+    machines.kill(first)
+    replaced.resume()
+    append(replaced, build_batch([b"99"]))
+    machines.kill(replaced)
+    assert numbers.stored(replaced) == [*range(5), 99]
+
+    third.resume()
+    machines.until("the third leader", lambda: numbers.leader(third) == third.number)
+    machines.boot(first)
+    assert numbers.read(6) == list(range(6))
+    machines.kill(first, third)
+    DAMAGES["removed directory"](third.segments(TOPIC))
+    machines.boot()
+    numbers.assert_everywhere(6)

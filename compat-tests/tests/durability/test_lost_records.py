@@ -51,9 +51,9 @@ def test_keeps_records_when_last_leader_was_damaged(new_machines, damage):
     assert metric(port, "ottla_replica_losses_total") == 1
 
 
-def crash_and_leave_one_away(new_machines, timeout_ms: int):
+def crash_and_leave_one_away(new_machines):
     """Kills three nodes and starts two. These may have lost records, so only node 3 is certain to have all."""
-    machines = new_machines("3", overrides={"ottla.unclean.recovery.timeout.ms": str(timeout_ms)})
+    machines = new_machines("3", overrides={"ottla.unclean.recovery.timeout.ms": "1"})
     nodes, numbers = machines.nodes, Numbers(machines, [3, 1, 2], FIVE_PER_SEGMENT)
     numbers.write(28)
     machines.kill(*nodes.values())
@@ -62,33 +62,8 @@ def crash_and_leave_one_away(new_machines, timeout_ms: int):
     return machines, numbers
 
 
-def test_elects_after_timeout_when_a_replica_stays_away(new_machines):
-    machines, numbers = crash_and_leave_one_away(new_machines, 1000)
-    machines.until("a new leader", lambda: numbers.leader(machines.nodes[1]) in (1, 2))
-    numbers.write(1)
-    assert numbers.read(29) == list(range(29))
-    machines.boot()
-    numbers.assert_everywhere(29)
-
-
-@pytest.mark.long
-def test_elects_after_timeout_when_the_controller_changes(new_machines):
-    overrides = {"ottla.unclean.recovery.timeout.ms": "1000", "broker.session.timeout.ms": "10000"}
-    machines = new_machines("1+3", overrides=overrides)
-    controller, first, second, absent = machines.nodes.values()
-    numbers = Numbers(machines, [absent.number, first.number, second.number], FIVE_PER_SEGMENT)
-    numbers.write(28)
-    machines.kill(*machines.nodes.values())
-    machines.boot(controller, first, second)
-    machines.kill(controller)
-    machines.boot(controller)
-    machines.until("a new leader", lambda: numbers.leader(first) in (first.number, second.number))
-    numbers.write(1)
-    assert numbers.read(29) == list(range(29))
-
-
 def test_operator_ends_wait_when_a_replica_stays_away(new_machines):
-    machines, numbers = crash_and_leave_one_away(new_machines, 3_600_000)
+    machines, numbers = crash_and_leave_one_away(new_machines)
     asked = machines.nodes[1]
     machines.until("node 3 to be fenced", lambda: numbers.leader(asked) != 3)
     # The controller has made another decision since, and still waits.

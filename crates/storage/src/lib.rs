@@ -32,7 +32,6 @@ mod free;
 mod head;
 mod headers;
 mod high_watermarks;
-mod history;
 mod index;
 mod insert;
 mod kept;

@@ -77,7 +77,7 @@ impl Log {
         }
         let hole = |loss: Option<Loss>| loss.and_then(|loss| loss.hole);
         if hole(loss) == hole(self.loss()) {
-            changes.commit()?
+            self.reader.shared.commit_to_sync(changes)?
         } else {
             changes.commit_synced()?
         }

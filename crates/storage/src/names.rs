@@ -138,11 +138,6 @@ pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'x', partition, &[])
 }
 
-/// Key of the history with which a replica last became leader.
-pub(crate) fn history_key(partition: &TopicPartition) -> Vec<u8> {
-    key(b'h', partition, &[])
-}
-
 /// Key of the holes with which a log or the logs of its leaders were elected.
 pub(crate) fn holes_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'g', partition, &[])

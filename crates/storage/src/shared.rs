@@ -190,7 +190,7 @@ impl<L> DirState<L> {
         Ok(())
     }
 
-    /// Syncs all log starts, histories and deletions in the store. Does nothing if they are synced.
+    /// Syncs all log starts and deletions in the store. Does nothing if they are synced.
     pub(crate) fn sync_store(&self) -> Result<(), Fault> {
         let mut unsynced = self.unsynced.lock();
         if *unsynced {
@@ -205,7 +205,6 @@ impl<L> DirState<L> {
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         changes.delete(Family::Index, &names::log_start_key(partition));
         changes.delete(Family::Index, &names::loss_key(partition));
-        changes.delete(Family::Index, &names::history_key(partition));
         changes.delete(Family::Index, &names::holes_key(partition));
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));

@@ -53,3 +53,6 @@ pub const MAX_TOPIC_NAME: usize = 249;
 pub const NO_PRODUCER_ID: ProducerId = -1;
 /// No leader: the partition is offline.
 pub const NO_LEADER: NodeId = -1;
+/// The command with which an operator ends the wait of all partitions without a leader.
+pub const UNCLEAN_ELECTION_COMMAND: &str =
+    "ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions";

@@ -92,10 +92,7 @@ impl DecisionBuilder<'_, '_> {
         if self.check_broker_epoch(id, epoch).is_err() || self.soft.heartbeat_after(id, epoch, since) {
             return;
         }
-        match evidence {
-            Evidence::UncleanRestart => self.soft.recovery.note_crash(id),
-            Evidence::CleanRestart | Evidence::RefusedConnection => self.soft.recovery.note_end(id, true),
-        }
+        self.soft.recovery.suspect(id);
         if evidence == Evidence::RefusedConnection && self.is_last_in_sync(id) {
             // A wrong guess would take these partitions offline, or cause unclean elections.
             let has_others = |partition: &Partition| partition.is_in_sync(id) && partition.isr.len() > 1;

@@ -30,10 +30,8 @@ use crate::{Asker, Controller};
 pub enum Evidence {
     /// Its port refuses connections. This is a guess, because a firewall can do the same.
     RefusedConnection,
-    /// Another process has its log dirs, which it had closed cleanly.
-    CleanRestart,
-    /// Another process has its log dirs after a crash.
-    UncleanRestart,
+    /// Another process has its log dirs.
+    Restart,
 }
 
 /// A command. Each command that carries a request gets the [`Answer`] of the same name.

@@ -19,7 +19,7 @@ use ottla_codec::{
         incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
         incremental_alter_configs_response::AlterConfigsResourceResponse,
     },
-    persisted::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord},
+    persisted::metadata::{ConfigRecord, MetadataRecord},
     text::wire,
 };
 use ottla_config::{
@@ -32,6 +32,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     DecisionBuilder, State,
     bootstrap::MIN_ISR,
+    members::clear_elr,
     partitions::UNCLEAN_ELECTION,
     topics::{check_topic_name, protected::check_fixed_configs},
 };
@@ -268,40 +269,6 @@ fn set(
         facts.extend(clear_elr(state, &resource.name));
     }
     Ok(facts)
-}
-
-/// Returns records that end the eligibility of replicas, in the partitions that have in-sync replicas. An
-/// empty topic name means all topics.
-pub(crate) fn clear_elr(state: &State, topic: &str) -> Vec<Fact> {
-    let clear = state.fact(ClearElrRecord { topic_name: wire(topic), ..Default::default() });
-    std::iter::once(clear).chain(restore_elr(state, topic)).collect()
-}
-
-/// Returns records that restore the eligible leader replicas after a [`ClearElrRecord`], for partitions
-/// without in-sync replicas.
-///
-/// Only the eligible replicas and the last known leader can lead these partitions again. Without a leader, no
-/// new records are committed, so these replicas still have all committed records.
-fn restore_elr<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = Fact> + 'a {
-    let mut topics = state.image.topics.one_or_all(name);
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
-    topics.into_iter().flat_map(move |topic| {
-        let stranded = topic.iter().filter(|(_, partition)| {
-            partition.isr.is_empty() && !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
-        });
-        stranded.map(move |(index, partition)| {
-            let set = |nodes: &Vec<_>| (!nodes.is_empty()).then(|| nodes.clone());
-            state.fact(PartitionChangeRecord {
-                partition_id: index,
-                topic_id: topic.id.0,
-                leader: -2,
-                leader_recovery_state: -1,
-                eligible_leader_replicas: set(&partition.elr),
-                last_known_elr: set(&partition.last_known_elr),
-                ..Default::default()
-            })
-        })
-    })
 }
 
 /// Returns the table of keys for a type of resource; `None` for types without stored configuration.

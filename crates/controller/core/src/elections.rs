@@ -109,7 +109,7 @@ impl DecisionBuilder<'_, '_> {
             return Err(ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, why));
         }
         let most_complete =
-            (election == Election::Unclean).then(|| self.best_replica(topic, index)).flatten();
+            (election == Election::Unclean).then(|| self.unclean_winner(topic, index)).flatten();
         let intent = |change: &mut Change<'_>| {
             change.election = election;
             change.most_complete = most_complete;

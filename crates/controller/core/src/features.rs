@@ -16,7 +16,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release,
     bootstrap::MIN_ISR,
-    configs::clear_elr,
+    members::clear_elr,
     releases::{DYNAMIC_QUORUM_NEEDS, levels},
     settings::supported_features,
 };

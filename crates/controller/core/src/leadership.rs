@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::releases::levels;
 
 /// Value of `leader` in a change record that keeps the leader and its epoch.
-const SAME_LEADER: NodeId = -2;
+pub(crate) const SAME_LEADER: NodeId = -2;
 
 /// Rule by which a leader is elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) enum Election {
 /// Configuration that the rules depend on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
-    /// `min.insync.replicas` of the topic, at most its number of replicas.
+    /// `min.insync.replicas` of the topic. A partition with fewer replicas needs only those.
     pub(crate) min_isr: usize,
     /// `unclean.leader.election.enable` of the topic.
     pub(crate) unclean_election: bool,
@@ -62,8 +62,8 @@ pub(crate) struct Change<'a> {
     pub(crate) reports_syncs: &'a dyn Fn(NodeId) -> bool,
     /// True if a broker is active, even if its replica is withdrawn.
     pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
-    /// True if a broker's process seems to have ended, although it is not fenced yet.
-    pub(crate) has_ended: &'a dyn Fn(NodeId) -> bool,
+    /// True if a broker's process may have ended, although it is not fenced yet.
+    pub(crate) may_be_dead: &'a dyn Fn(NodeId) -> bool,
     /// True if a replica that stays has synced all committed records.
     pub(crate) is_synced: bool,
     /// True if the reassignment is cancelled. It then ends even if some remaining replicas are not in sync.
@@ -75,9 +75,6 @@ pub(crate) struct Change<'a> {
     pub(crate) waits_for_reports: bool,
     /// Active replica with the most complete log. It leads if no replica is known to have all records.
     pub(crate) most_complete: Option<NodeId>,
-    /// Replicas that have failed together. They become the last known eligible replicas, so that later
-    /// controllers know of the common crash.
-    pub(crate) crashed: Option<Vec<NodeId>>,
     /// Requested in-sync set.
     pub(crate) isr: Vec<NodeId>,
     /// Requested replicas, preferred leader first.
@@ -104,19 +101,18 @@ impl<'a> Change<'a> {
     ) -> Self {
         Self {
             old,
-            rules,
+            rules: Rules { min_isr: rules.min_isr.min(old.replicas.len()), ..rules },
             may_lead,
             new_dir,
             cuts: &|_| 0,
             reports_syncs: &|_| false,
             is_active: may_lead,
-            has_ended: &|_| false,
+            may_be_dead: &|_| false,
             is_synced: false,
             is_cancelled: old.is_cancelled(),
             election: rules.election(),
             waits_for_reports: false,
             most_complete: None,
-            crashed: None,
             isr: old.isr.clone(),
             replicas: old.replicas.clone(),
             adding: old.adding_replicas.clone(),
@@ -140,7 +136,7 @@ impl<'a> Change<'a> {
         let untouched = record.clone();
         let successor = self.complete_reassignment();
         let mut elr = self.eligible();
-        self.elect(successor, &mut elr, &mut record);
+        let is_unclean = self.elect(successor, &mut elr, &mut record);
         // The minimum may have fallen to one while there was no leader. The new leader then commits alone.
         if !self.isr.is_empty() && (!self.rules.elr_enabled || self.isr.len() >= self.rules.min_isr) {
             elr.clear();
@@ -159,8 +155,8 @@ impl<'a> Change<'a> {
             record.isr = Some(self.isr.clone());
         }
         self.bump_epoch_on_shrink(&mut record);
-        self.remember_last_leader(&mut record);
         self.assign(&mut record);
+        self.remember_members(is_unclean && self.election == Election::Unclean, &mut record);
         if self.recovery != old.leader_recovery_state {
             record.leader_recovery_state = self.recovery.value();
         }
@@ -222,12 +218,13 @@ impl<'a> Change<'a> {
     }
 
     /// Elects a leader if necessary: first without data loss, then uncleanly if that is allowed, else none.
+    /// Returns true if the new leader was neither in sync nor eligible.
     fn elect(
         &mut self,
         successor: Option<NodeId>,
         elr: &mut Vec<NodeId>,
         record: &mut PartitionChangeRecord,
-    ) {
+    ) -> bool {
         let old = self.old;
         if let Some(leader) = successor.or_else(|| self.clean_leader(&self.isr, elr)) {
             if elr.contains(&leader) {
@@ -241,12 +238,12 @@ impl<'a> Change<'a> {
             record.leader = leader;
             self.isr = vec![leader];
             elr.clear();
-            if self.recovery != LeaderRecoveryState::Recovering {
-                self.recovery = LeaderRecoveryState::Recovering;
-            }
+            self.recovery = LeaderRecoveryState::Recovering;
+            return true;
         } else if old.leader != NO_LEADER {
             record.leader = NO_LEADER;
         }
+        false
     }
 
     /// Returns a leader that has all committed records.
@@ -268,14 +265,13 @@ impl<'a> Change<'a> {
         if self.most_complete.is_some() {
             return self.most_complete;
         }
-        // A dead leader would give up the records of the other replicas, and serve no client.
-        let fit = |node: &NodeId| (self.may_lead)(*node) && !(self.has_ended)(*node);
+        let fit = |node: &NodeId| (self.may_lead)(*node) && !(self.may_be_dead)(*node);
         let any = self.election == Election::Unclean;
         if self.rules.elr_enabled
             && (any || !self.waits_for_reports)
             && self.isr.is_empty()
             && elr.is_empty()
-            && let [last, ..] = self.old.last_known_elr[..]
+            && let Some(last) = self.old.last_known_leader()
             && self.replicas.contains(&last)
             && fit(&last)
         {
@@ -295,26 +291,27 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Remembers the last leader while the partition has none. That replica is the best candidate if no
-    /// eligible one returns. The other replicas of a common crash follow it, even before the leader is
-    /// fenced.
-    fn remember_last_leader(&self, record: &mut PartitionChangeRecord) {
+    /// Records the [members](crate::members) that are neither in sync nor eligible after `record`. While the
+    /// partition has no leader, the last one comes first, because Kafka reads the list that way.
+    ///
+    /// After an election `with_consent`, the new leader's log defines what is committed. The former members
+    /// must then not displace its records.
+    fn remember_members(&self, with_consent: bool, record: &mut PartitionChangeRecord) {
         let old = self.old;
         if !self.rules.elr_enabled {
             return;
         }
-        let leader = if record.leader == SAME_LEADER { old.leader } else { record.leader };
-        let last = if leader == NO_LEADER { old.leader } else { leader };
-        let known = match self.crashed.clone() {
-            Some(mut crashed) if old.has_leader() && old.is_in_sync(last) => {
-                crashed.sort_by_key(|node| *node != last);
-                crashed
-            }
-            _ if leader != NO_LEADER => Vec::new(),
-            _ if old.has_leader() => vec![last],
-            Some(crashed) if !old.last_known_elr.is_empty() => crashed,
-            _ => return,
-        };
+        let mut new = old.clone();
+        new.apply(record);
+        let last_leader = if old.has_leader() { Some(old.leader) } else { old.last_known_leader() };
+        let last_leader = last_leader.filter(|_| !new.has_leader());
+        let mut known = Vec::from_iter(last_leader);
+        if !with_consent && !self.rules.can_commit(&new) {
+            let has_left = |node: &NodeId| {
+                new.is_replica(*node) && !new.is_eligible(*node) && Some(*node) != last_leader
+            };
+            known.extend(self.rules.members(old).into_iter().filter(has_left));
+        }
         record.last_known_elr = (known != old.last_known_elr).then_some(known);
     }
 

@@ -73,6 +73,34 @@ fn elects_last_leader_when_no_replica_is_eligible() {
 }
 
 #[test]
+fn remembers_crashed_replicas_until_the_isr_can_commit() {
+    let crash = |old: &Partition, node: NodeId, up: &[NodeId]| {
+        after(old, RULES, up, |change| {
+            change.isr.retain(|other| *other != node);
+            change.unclean = Some(node);
+        })
+    };
+    let two = crash(&partition(&[1, 2, 3], 3), 1, &[2, 3]);
+    assert_eq!(RULES.members(&two), [2, 3], "these two commit without broker 1");
+    let none = crash(&crash(&two, 2, &[3]), 3, &[]);
+    assert_eq!((&none.last_known_elr[..], none.last_known_leader()), (&[3, 2][..], Some(3)));
+    let recovered = after(&none, RULES, &[1, 2, 3], |change| change.most_complete = Some(2));
+    assert_eq!((RULES.members(&recovered), recovered.last_known_leader()), (vec![2, 3], None));
+    let grown = after(&recovered, RULES, &[1, 2, 3], |change| change.isr = vec![2, 1]);
+    assert_eq!((RULES.members(&grown), grown.last_known_elr), (vec![1, 2], Vec::new()));
+    let forced = after(&none, RULES, &[1], |change| change.election = Election::Unclean);
+    assert_eq!(RULES.members(&forced), [1]);
+}
+
+#[test]
+fn forgets_a_crashed_newcomer_when_the_leader_commits_without_it() {
+    let old =
+        Partition { replicas: vec![1, 2], adding_replicas: vec![2], elr: vec![2], ..partition(&[1], 1) };
+    assert_eq!(RULES.members(&old), [1, 2]);
+    assert_eq!(RULES.members(&after(&old, RULES, &[1], |change| change.unclean = Some(2))), [1]);
+}
+
+#[test]
 fn keeps_last_isr_when_elr_is_disabled() {
     let rules = Rules { elr_enabled: false, ..RULES };
     let old = partition(&[1], 1);

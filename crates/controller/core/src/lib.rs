@@ -18,6 +18,7 @@
 //! | `partitions` | all partitions that one event changes |
 //! | `alter_partition` | in-sync sets that leaders report |
 //! | `elections` | elections that operators request, and periodic ones |
+//! | `members` | replicas that have received every committed record |
 //! | `recovery` | elections of the most complete log, if no replica is known to have all records |
 //! | `reach` | leaders that their followers cannot reach |
 //! | `reassign` | replicas that move between brokers |
@@ -45,6 +46,7 @@ mod elections;
 mod features;
 mod invariants;
 mod leadership;
+mod members;
 mod mirrors;
 mod no_op;
 mod partitions;

@@ -57,7 +57,7 @@ impl State {
     }
 
     /// Returns the rules for topics without configuration of their own.
-    fn default_rules(&self) -> Rules {
+    pub(crate) fn default_rules(&self) -> Rules {
         let layers = self.layers();
         Rules {
             min_isr: usize::try_from(layers.int(MIN_ISR)).unwrap_or(1),
@@ -68,13 +68,12 @@ impl State {
     }
 
     /// Returns the rules for one topic.
-    fn rules(&self, default: Rules, topic: &Topic) -> Rules {
+    pub(crate) fn rules(&self, default: Rules, topic: &Topic) -> Rules {
         let own = self.image.configs.topic(&topic.name);
         let min_isr = own.get(MIN_ISR).and_then(|value| value.trim().parse().ok());
         let unclean = own.get(UNCLEAN_ELECTION).map(|value| value.trim().eq_ignore_ascii_case("true"));
-        let replicas = topic.partitions.first().map_or(usize::MAX, |partition| partition.replicas.len());
         Rules {
-            min_isr: min_isr.unwrap_or(default.min_isr).min(replicas),
+            min_isr: min_isr.unwrap_or(default.min_isr),
             unclean_election: unclean.unwrap_or(default.unclean_election),
             ..default
         }
@@ -153,14 +152,13 @@ impl DecisionBuilder<'_, '_> {
         let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
         let is_active = |node| state.is_active(node);
-        let has_ended = |node| reports.has_ended(node);
+        let may_be_dead = |node| reports.may_be_dead(node);
         let mut change = Change::new(&old, rules, &may_lead, &new_dir);
-        change.has_ended = &has_ended;
+        change.may_be_dead = &may_be_dead;
         change.is_active = &is_active;
         change.cuts = &cuts;
         change.reports_syncs = &reports_syncs;
         change.waits_for_reports = reports.is_awaited(&old);
-        change.crashed = reports.crashed_in_sync(&old, rules.min_isr);
         intent(&mut change);
         let record = change.record(topic.id, index)?;
         debug_assert_eq!(broken_by(&old, &record), None, "{old:?} gets {record:?}");
@@ -196,14 +194,13 @@ impl DecisionBuilder<'_, '_> {
                 };
                 let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
-                let has_ended = |node| reports.has_ended(node);
+                let may_be_dead = |node| reports.may_be_dead(node);
                 let mut change = Change::new(partition, rules, &may_lead, &new_dir);
-                change.has_ended = &has_ended;
+                change.may_be_dead = &may_be_dead;
                 change.is_active = &up;
                 change.cuts = &cuts;
                 change.reports_syncs = &reports_syncs;
                 change.waits_for_reports = reports.is_awaited(partition);
-                change.crashed = reports.crashed_in_sync(partition, rules.min_isr);
                 change.isr.retain(|node| Some(*node) != affected.without);
                 change.unclean = if (affected.unclean)(partition) { affected.without } else { None };
                 if let Some(record) = change.record(topic.id, index) {

@@ -141,7 +141,7 @@ impl DecisionBuilder<'_, '_> {
         };
         let Some(deposed) = wanted.iter().copied().find(is_deposed) else { return Ok(wanted) };
         // The leader must not be left with the only copy.
-        let enough = self.rules(topic).min_isr.max(2);
+        let enough = self.rules(topic).min_isr.min(partition.replicas.len()).max(2);
         match partition.is_in_sync(deposed) {
             true if wanted.len() > enough => Ok(wanted.into_iter().filter(|node| *node != deposed).collect()),
             false if partition.isr.len() >= enough => Err(ErrorCode::INELIGIBLE_REPLICA),
@@ -161,6 +161,7 @@ impl DecisionBuilder<'_, '_> {
                 let is_live =
                     |node: &NodeId| state.is_active(*node) && dir_online(&state.image, partition, *node);
                 let live: Vec<NodeId> = partition.replicas.iter().copied().filter(is_live).collect();
+                let min_isr = min_isr.min(partition.replicas.len());
                 match self.soft.reach.remedy(leader, &partition.isr, &live, min_isr) {
                     // The old leader may not reach the new one.
                     Some(Remedy::HandOver(to)) => {

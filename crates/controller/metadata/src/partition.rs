@@ -41,7 +41,8 @@ pub struct Partition {
     pub adding_replicas: Vec<NodeId>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<NodeId>,
-    /// Last known leader, while no replica is in sync or eligible (KIP-966).
+    /// Replicas that have left the ISR or the ELR by a crash, while nothing could be committed (KIP-966). If
+    /// the partition has no leader, the last leader comes first. Kafka's controllers record only that one.
     pub last_known_elr: Vec<NodeId>,
     /// Node id of the leader, or [`NO_LEADER`].
     pub leader: NodeId,
@@ -111,10 +112,9 @@ impl Partition {
         self.isr.iter().any(|other| *other != node)
     }
 
-    /// True if `node` has won an election among several replicas after `known_epoch`. It must store that
-    /// before it leads. The first epoch comes from no election.
-    pub fn has_elected(&self, node: NodeId, known_epoch: LeaderEpoch) -> bool {
-        self.leader == node && self.leader_epoch > known_epoch.max(0) && self.replicas.len() > 1
+    /// Returns the last leader of a partition that has none now, if the controller has recorded it.
+    pub fn last_known_leader(&self) -> Option<NodeId> {
+        self.last_known_elr.first().copied().filter(|_| !self.has_leader())
     }
 
     /// Returns the directory id of `node`'s replica; `None` if the node has no replica.
@@ -156,12 +156,5 @@ mod tests {
         assert_eq!([1, 2, 3].map(|node| behind.is_eligible(node)), [true, true, false]);
         assert!(!behind.may_forget_deletions());
         assert!(Partition { isr: vec![2, 1], elr: Vec::new(), ..behind }.may_forget_deletions());
-    }
-
-    #[test]
-    fn sees_an_election_only_when_it_is_new_and_had_a_choice() {
-        let elected = partition(&[1, 2], 3);
-        assert!(elected.has_elected(1, 2) && !elected.has_elected(1, 3) && !elected.has_elected(2, 2));
-        assert!(!partition(&[1], 3).has_elected(1, 2) && !partition(&[1, 2], 0).has_elected(1, -1));
     }
 }

@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use ottla_replica_core::{
     BatchInfo, Holes, LeaderEpochs, ProducerTable, TransactionEnd,
-    recovery::{Epochs, Loss, Outcomes},
+    recovery::{Loss, Outcomes},
     retention::StoredSegment,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
@@ -133,8 +133,6 @@ pub(crate) struct Log {
     guessed: BTreeSet<(i64, i16)>,
     /// The stored loss of synced records.
     pub(crate) loss: Option<Loss>,
-    /// The stored history with which the replica last became leader.
-    pub(crate) history: Epochs,
     /// The stored holes of elected logs.
     pub(crate) holes: Holes,
     /// The healthy batches in `-stray` directories.
@@ -233,14 +231,13 @@ impl Log {
         let recovery_point = offset;
         let checkpoint = Some(offset);
         let loss = self.loss;
-        let Self { history, holes, kept, .. } = std::mem::take(self);
+        let Self { holes, kept, .. } = std::mem::take(self);
         *self = Self {
             start: offset,
             end: offset,
             recovery_point,
             checkpoint,
             loss,
-            history,
             holes,
             kept,
             ..Self::default()

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use ottla_replica_core::{
     Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, Origin, Partition, ProducerTable,
-    RemoteHead, ReplicaLog, Rules, View, WaitingAcks, recovery::Epochs,
+    RemoteHead, ReplicaLog, Rules, View, WaitingAcks,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
@@ -418,10 +418,6 @@ impl ReplicaLog for Log {
     fn advance_start(&mut self, _: &Partition, to: Offset) -> Option<()> {
         self.advance_start(to);
         Some(())
-    }
-
-    fn store_history(&mut self, history: Epochs) {
-        self.history = history;
     }
 
     fn store_holes(&mut self, partition: &Partition) {

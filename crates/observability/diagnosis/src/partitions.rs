@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use ottla_balancer_core::RackLoss;
 use ottla_report::Condition;
-use ottla_types::{FirstFew, is_protected_topic};
+use ottla_types::{FirstFew, UNCLEAN_ELECTION_COMMAND, is_protected_topic};
 
 use crate::{
     Facts, Finding, Severity,
@@ -63,7 +63,12 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
             .step(Step::Balance)
     });
     let found = [
-        offline.map(|it| it.remedy("Reads and writes fail. Start a broker with an in-sync replica.")),
+        offline.map(|it| {
+            it.remedy(&format!(
+                "Reads and writes fail. Start the brokers of their replicas. If a broker or its disk is lost for \
+                 good, `{UNCLEAN_ELECTION_COMMAND}` gives up the records that no running replica has."
+            ))
+        }),
         blocked.map(|it| it.remedy("Writes with acks=all fail. Start the brokers of the missing replicas.")),
         behind.map(|it| it.remedy("Replicas catch up by themselves while their brokers and disks work.")),
         moving.map(|it| it.remedy("A move ends when its new replicas have caught up.")),

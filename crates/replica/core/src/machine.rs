@@ -49,7 +49,7 @@ pub struct Partition {
     unclean: bool,
     /// True if the replica has caught up or led since it was opened.
     is_proven: bool,
-    /// True while the disk may lack the history, the loss or the holes of this replica.
+    /// True while the disk may lack the loss or the holes of this replica.
     awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
@@ -214,7 +214,6 @@ impl Partition {
     /// Handles an event that has no method of its own.
     pub fn on(&mut self, now: Millis, event: Event, out: &mut Effects) {
         match event {
-            Event::PrepareToLead { leader_epoch } => self.prepare_to_lead(leader_epoch, out),
             Event::Hold { leader_epoch } => self.hold(leader_epoch, out),
             Event::BehindRemote(head) => self.behind_remote(head, out),
             Event::Refilled { log_start } => self.refilled(log_start, out),

@@ -2,7 +2,7 @@
 
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{Effects, Event, Partition, ProducerTable, RemoteHead, recovery::Epochs};
+use crate::{Effects, Event, Partition, ProducerTable, RemoteHead};
 
 /// The log of a replica. `partition` is the state before the change. `None` means that the change has failed.
 pub trait ReplicaLog {
@@ -16,8 +16,6 @@ pub trait ReplicaLog {
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset);
     /// Deletes the records before `to`.
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()>;
-    /// Stores the history for later elections.
-    fn store_history(&mut self, history: Epochs);
     /// Stores [`Partition::loss`].
     fn store_loss(&mut self, partition: &Partition);
     /// Stores [`Partition::holes`].
@@ -50,9 +48,6 @@ impl Partition {
             && log.advance_start(self, to).is_some()
         {
             self.on(Millis(0), Event::LogStartMoved { to }, effects);
-        }
-        if let Some(history) = effects.store_history.take() {
-            log.store_history(history);
         }
         // The earlier changes may have ended the loss.
         if std::mem::take(&mut effects.store_loss) {

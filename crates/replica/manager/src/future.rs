@@ -184,8 +184,6 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
         log.assign_epoch(epoch, start);
     }
     log.follow_start(&source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
-    let history = old.history().map_err(|fault| CopyError::Read(ReadError::Fault(fault)))?;
-    log.set_history(&history).map_err(CopyError::Write)?;
     log.set_holes(partition.holes(), true).map_err(CopyError::Write)?;
     let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());
     for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(crate::producers::ABORTED_STEP)

@@ -18,7 +18,6 @@ use ottla_metrics::Counter;
 use ottla_replica_core::{
     Brokers, Event, Rules,
     hosting::{Removal, may_be_elected},
-    recovery::Epochs,
 };
 use ottla_storage::Log;
 use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
@@ -40,8 +39,8 @@ struct Changes {
     following: Vec<(Arc<Replica>, Following)>,
     /// Leaders that propose an in-sync set.
     proposing: Vec<TopicPartitionId>,
-    /// Replicated partitions that have no leader, with their stored histories.
-    leaderless: Vec<(TopicPartitionId, Epochs)>,
+    /// Replicated partitions that have no leader.
+    leaderless: Vec<TopicPartitionId>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
     /// Leaders that commit nothing, because the store has refused the facts of their election.
@@ -69,8 +68,6 @@ pub(crate) struct Hosting {
     /// Number of logs and future logs per dir, while an image is applied. New replicas go to the dir with the
     /// fewest.
     log_counts: Vec<usize>,
-    /// Replicas that lead as soon as their histories are synced, while an image is applied.
-    elected: Vec<(Arc<Replica>, Arc<Assigned>, Arc<TopicConfig>)>,
     changes: Changes,
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
@@ -93,7 +90,6 @@ impl Hosting {
             preferred: HashMap::new(),
             brokers: Brokers::default(),
             log_counts: Vec::new(),
-            elected: Vec::new(),
             changes: Changes::default(),
             losses: Arc::default(),
             newly_held: Arc::default(),
@@ -242,14 +238,6 @@ impl Hosting {
     fn host<'a>(&mut self, topics: impl Iterator<Item = (Option<&'a Arc<Topic>>, &'a Arc<Topic>)>) {
         self.log_counts.clear();
         let hosted: Vec<_> = topics.map(|(before, topic)| self.host_topic(before, topic)).collect();
-        for (replica, assigned, settings) in std::mem::take(&mut self.elected) {
-            // Only the first call for a dir has work to do.
-            let dir = &replica.place().dir;
-            if dir.check(dir.storage.sync_store()).is_none() {
-                replica.with(|owned| owned.partition.await_store());
-            }
-            self.apply_role(&replica, &assigned, &settings);
-        }
         let mut loaded = Vec::new();
         if self.first {
             loaded.extend(hosted.iter().flat_map(HostedTopic::replicas).cloned());
@@ -283,8 +271,6 @@ impl Hosting {
             topic_settings(&registry.config(), &topic.name, registry.image().topic_config(&topic.name));
         let traffic = hosted.as_ref().map(|topic| Arc::clone(&topic.traffic)).unwrap_or_default();
         self.create_many(topic, hosted.as_deref(), &settings);
-        // All leaders of a copy append the same batches, so their elections need no history.
-        let is_copy = settings.is_copy();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
             let held = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
@@ -301,13 +287,7 @@ impl Hosting {
             if let Some(replica) = replica.as_ref().filter(|replica| !replica.is_stuck())
                 && (is_new || before.is_none_or(|before| !Arc::ptr_eq(before, assigned)))
             {
-                let leader_epoch = assigned.leader_epoch;
-                if !is_copy && assigned.has_elected(registry.node, replica.view().leader_epoch) {
-                    replica.on(Event::PrepareToLead { leader_epoch });
-                    self.elected.push((Arc::clone(replica), Arc::clone(assigned), Arc::clone(&settings)));
-                } else {
-                    self.apply_role(replica, assigned, &settings);
-                }
+                self.apply_role(replica, assigned, &settings);
                 self.check_dir(replica, assigned);
                 if before.is_some_and(|before| removes_needed_copy(before, assigned, &settings)) {
                     drop(replica.sync_ticket());
@@ -366,11 +346,7 @@ impl Hosting {
             replica.on(Event::Follow { leader: assigned.leader, leader_epoch });
         }
         if !assigned.has_leader() && assigned.replicas.len() > 1 && leader_epoch != before.leader_epoch {
-            let history = replica.with(|owned| {
-                owned.unstored_history.clone().map(Ok).or_else(|| owned.log.as_ref().map(Log::history))
-            });
-            let history = history.and_then(|read| replica.place().dir.check(read));
-            self.changes.leaderless.push((replica.id(), history.unwrap_or_default()));
+            self.changes.leaderless.push(replica.id());
         }
         let has_new_role =
             (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch);

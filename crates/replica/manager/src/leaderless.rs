@@ -1,10 +1,10 @@
 //! Replicas whose partitions have no leader. Heartbeats report their logs, so that the controller can elect
-//! the most complete one (docs/adr/0024).
+//! the most complete one (docs/adr/0081).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_replica_core::recovery::{Epochs, LogReport};
-use ottla_types::{Millis, TopicPartitionId};
+use ottla_replica_core::recovery::LogReport;
+use ottla_types::{Millis, TopicPartitionId, UNCLEAN_ELECTION_COMMAND};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -22,8 +22,7 @@ pub(crate) struct Leaderless {
 
 #[derive(Default)]
 struct Waiting {
-    /// The partitions, with the histories that their logs have stored.
-    partitions: BTreeMap<TopicPartitionId, Epochs>,
+    partitions: BTreeSet<TopicPartitionId>,
     /// Time of the warning. `None` after it.
     warn_at: Option<Millis>,
 }
@@ -34,7 +33,7 @@ impl Leaderless {
     }
 
     /// Notes partitions that have lost their leaders. The registry must have their replicas.
-    pub(crate) fn add(&self, partitions: Vec<(TopicPartitionId, Epochs)>) {
+    pub(crate) fn add(&self, partitions: Vec<TopicPartitionId>) {
         if partitions.is_empty() {
             return;
         }
@@ -52,11 +51,11 @@ impl Leaderless {
     /// Returns the reports. Forgets partitions that have a leader again or are gone.
     pub(crate) fn reports(&self) -> Vec<(TopicPartitionId, LogReport)> {
         let mut reports = Vec::new();
-        self.waiting.lock().partitions.retain(|id, history| {
+        self.waiting.lock().partitions.retain(|id| {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
             let Some(replica) = replica else { return false };
             // The heartbeat must not wait for a disk. A later one has this report.
-            let report = replica.peek_unless(DiskState::Stalls, |owned| owned.partition.report(history));
+            let report = replica.peek_unless(DiskState::Stalls, |owned| owned.partition.report());
             let Some(report) = report else { return true };
             report.map(|report| reports.push((*id, report))).is_some()
         });
@@ -75,10 +74,9 @@ impl Leaderless {
         let is_absent = |node: &&i32| image.broker(**node).is_none_or(|broker| !broker.is_active());
         let absent: Vec<_> = partition.replicas.iter().filter(is_absent).collect();
         tracing::warn!(
-            "Partitions without a leader: {}, such as {}. No available replica is known to have all records. Absent \
-             brokers: {absent:?}. Start them, or repair their log dirs. After a crash of all replicas, the controller \
-             waits for ottla.unclean.recovery.timeout.ms. To give up the missing records now, run \
-             kafka-leader-election with --election-type unclean",
+            "Partitions without a leader: {}, such as {}. No available replica is known to have all committed \
+             records. Absent brokers: {absent:?}. Start them, or repair their log dirs. If that is impossible, \
+             `{UNCLEAN_ELECTION_COMMAND}` ends the wait, and gives up the records that no available replica has",
             reports.len(),
             replica.name
         );

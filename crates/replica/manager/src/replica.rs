@@ -13,9 +13,7 @@ use arc_swap::{ArcSwap, Guard};
 use ottla_config::{Holding, TopicConfig};
 use ottla_metrics::Traffic;
 use ottla_records::Batch;
-use ottla_replica_core::{
-    EpochEnd, Partition, ProducerTable, RemoteReplica, Role, View, WaitingAcks, recovery::Epochs,
-};
+use ottla_replica_core::{EpochEnd, Partition, ProducerTable, RemoteReplica, Role, View, WaitingAcks};
 use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
@@ -64,8 +62,6 @@ pub(crate) struct Owned {
     pub(crate) must_start_over: bool,
     /// True if the producers were read without some damaged batches. They are read again after the repair.
     pub(crate) lacks_producers: bool,
-    /// The history of the last election, while the store refuses it.
-    pub(crate) unstored_history: Option<Epochs>,
 }
 
 impl Owned {
@@ -171,7 +167,6 @@ impl Replica {
                 producer_memory,
                 must_start_over,
                 lacks_producers,
-                unstored_history: None,
             }),
             view: Mutex::new(view),
         })

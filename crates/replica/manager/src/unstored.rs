@@ -1,4 +1,4 @@
-//! Histories and losses that the store has refused for now, as on a full disk (docs/adr/0024).
+//! Losses that the store has refused for now, as on a full disk (docs/adr/0024).
 //!
 //! An elected replica leads anyway, because only a leader can delete records. Later elections rely on these
 //! facts, so that leader commits nothing until the upkeep thread has stored them.
@@ -11,7 +11,7 @@ use ottla_storage::Fault;
 
 use crate::{Replica, dirs::Dir, registry::Registry, replica::Owned};
 
-/// Tells whether the store of a log dir may lack the history or the loss of a replica.
+/// Tells whether the store of a log dir may lack the loss of a replica.
 #[derive(Default)]
 pub(crate) struct Unstored(AtomicBool);
 
@@ -64,9 +64,5 @@ impl Replica {
 
 fn store(owned: &mut Owned) -> Result<(), Fault> {
     let Some(log) = &mut owned.log else { return Ok(()) };
-    if let Some(history) = &owned.unstored_history {
-        log.set_history(history)?;
-        owned.unstored_history = None;
-    }
     crate::holes::store(log, &owned.partition)
 }

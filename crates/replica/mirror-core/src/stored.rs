@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_config::mirror::{PREFIX, TopicMirror, finished_switch};
+use ottla_config::mirror::{PREFIX, TopicMirror};
 use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerId, TopicId};
 
@@ -88,17 +88,6 @@ pub fn any_read_only_topic(image: &Image) -> Option<&str> {
     let mut all = image.configs.iter();
     let found = all.find(|(_, values)| TopicMirror::of(values).is_some_and(|it| it.state.is_read_only()));
     found.map(|(resource, _)| &*resource.name)
-}
-
-/// Returns the first leader epoch after a partition was a copy for the last time. It is 0 if the partition
-/// never was one, and [`LeaderEpoch::MAX`] while it is one. `configs` are those of its topic.
-pub fn first_own_epoch(configs: &ConfigValues, partition: i32) -> LeaderEpoch {
-    let epoch = match TopicMirror::of(configs).map(|mirror| mirror.state) {
-        Some(state) if state.is_copy() => Some(LeaderEpoch::MAX),
-        Some(MirrorState::Stopping) => configs.get(OWN_EPOCH).and_then(|text| text.parse().ok()),
-        _ => finished_switch(configs).filter(|it| partition < it.partitions).map(|it| it.own_epoch),
-    };
-    epoch.unwrap_or(0)
 }
 
 /// A mirror.
@@ -218,21 +207,5 @@ mod tests {
         let times = [(7, 70), (7, 69), (149, 1490), (150, 9999)]
             .map(|(index, end)| stored_time(&configs, index, end));
         assert_eq!(times, [Some(Millis(500)), None, Some(Millis(550)), None]);
-    }
-
-    #[test]
-    fn finds_the_first_own_epoch_when_a_topic_was_a_copy() {
-        use ottla_config::mirror::{NAME, STATE, SWITCH};
-        let epoch = |values: &[(&str, &str)], partition| {
-            first_own_epoch(
-                &values.iter().map(|&(key, value)| (key.into(), value.into())).collect(),
-                partition,
-            )
-        };
-        let in_state =
-            |state: MirrorState| epoch(&[(NAME, "m"), (STATE, state.name()), (OWN_EPOCH, "70")], 0);
-        assert_eq!([MirrorState::Paused, MirrorState::Stopping].map(in_state), [LeaderEpoch::MAX, 70]);
-        assert_eq!([1, 2].map(|partition| epoch(&[(SWITCH, "70 2 0")], partition)), [70, 0]);
-        assert_eq!(epoch(&[], 0), 0);
     }
 }

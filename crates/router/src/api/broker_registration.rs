@@ -58,8 +58,7 @@ impl Handler for BrokerRegistration {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if let Some(epoch) = self.stopped_epoch(&request) {
-            let is_clean = request.previous_broker_epoch == epoch;
-            let evidence = if is_clean { Evidence::CleanRestart } else { Evidence::UncleanRestart };
+            let evidence = Evidence::Restart;
             let lost = Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now, evidence };
             // The controller executes this command before the registration, so its result is not needed.
             drop(self.quorum.submit(lost));

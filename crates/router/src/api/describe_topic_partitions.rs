@@ -147,6 +147,7 @@ fn describe_partition(
         .with_isr_nodes(ids(&partition.isr))
         // An empty list, never null: the Java client treats null as an error.
         .with_eligible_leader_replicas(Some(ids(&partition.elr)))
-        .with_last_known_elr(Some(ids(&partition.last_known_elr)))
+        // Kafka lists only the last leader here, and its tools and tests rely on that.
+        .with_last_known_elr(Some(ids(partition.last_known_leader().as_slice())))
         .with_offline_replicas(ids(&metadata::offline(image, ctx, partition)))
 }

@@ -89,9 +89,8 @@ impl LogDir {
         in_parallel(logs, tiered.min(self.max_threads()), write).into_iter().collect()
     }
 
-    /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start) and
-    /// [`Log::set_history`](crate::Log::set_history). One sync serves all logs. Costs nothing without such
-    /// changes.
+    /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start). One sync serves all logs.
+    /// Costs nothing without such changes.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.

@@ -228,21 +228,6 @@ fn prepends_again_when_a_crash_has_come_before_the_head() {
 }
 
 #[test]
-fn keeps_history_when_records_are_lost() {
-    let files = TestDir::new();
-    let (dir, log) = create(&files);
-    let history = vec![(0, 0), (3, 10)];
-    log.set_history(&history).expect("stores");
-    drop((log, dir));
-    damage(&files, 0, Some(0));
-    let (dir, log) = reopen(&files);
-    assert_eq!(log.history().expect("reads"), history);
-    dir.remove_log(log).expect("removes");
-    let log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
-    assert_eq!(log.history().expect("reads"), []);
-}
-
-#[test]
 fn reports_no_loss_when_a_new_log_has_started_over() {
     let files = TestDir::new();
     let dir = files.open(DirOptions::default());

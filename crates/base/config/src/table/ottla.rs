@@ -89,5 +89,5 @@ keys! { OTTLA: Broker;
     done "ottla.tail.cache.bytes": Long = "33554432", AtLeast(0), Medium, ReadOnly;
         "Maximum memory per log directory for the newest records, which are served from it; grows only as readers need it."
     done "ottla.unclean.recovery.timeout.ms": Long = "300000", AtLeast(0), Medium, ReadOnly;
-        "Time that the controller waits for absent replicas after a crash of all others, before it elects the most complete log."
+        "Time that an election after a crash of all replicas waits for those that were out of sync. It waits for the others without a limit."
 }

@@ -37,13 +37,11 @@ impl DecisionBuilder<'_, '_> {
             self.ctx.now,
             self.state,
         );
-        let was_unheard = self.soft.recovery.is_unheard(id);
-        let seemed_dead = broker.is_active() && self.soft.recovery.has_ended(id);
+        let seemed_dead = broker.is_active() && self.soft.recovery.may_be_dead(id);
         self.note_reports(&broker, request);
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
         let next = self.next_state(&broker, request, response.is_caught_up);
         match next {
-            Next::Same if was_unheard => self.refute_common_crash(id),
             Next::Same if seemed_dead => self.elect_after_return(id, &request.offline_log_dirs),
             Next::Same => {}
             Next::Fenced => self.fence(&broker),

@@ -150,9 +150,6 @@ impl DecisionBuilder<'_, '_> {
         let id = request.broker_id.0;
         let dirs = &request.log_dirs;
         let elr_enabled = self.state.elr_enabled();
-        if !clean {
-            self.soft.recovery.note_crash(id);
-        }
         let is_gone = |dir| !is_reserved(dir) && !dirs.contains(&dir);
         let unclean = |partition: &Partition| {
             elr_enabled && (!clean || partition.directory_of(id).is_some_and(is_gone))

@@ -63,7 +63,7 @@ impl SoftState {
             now,
             sessions: BTreeMap::new(),
             timers: TimerQueue::default(),
-            recovery: Recovery::new(&state.image, now),
+            recovery: Recovery::new(&state.image),
             reach: Reach::default(),
             mutations: Mutations::default(),
             tokens: None,

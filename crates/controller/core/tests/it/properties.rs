@@ -335,7 +335,7 @@ impl World {
                 id,
                 epoch: self.state.image.broker(id)?.epoch,
                 since: Millis(self.now.0 - ago),
-                evidence: if ago % 2 == 0 { Evidence::UncleanRestart } else { Evidence::RefusedConnection },
+                evidence: if ago % 2 == 0 { Evidence::Restart } else { Evidence::RefusedConnection },
             },
             Step::Unregister { id } => {
                 Command::UnregisterBroker(UnregisterBrokerRequest::default().with_broker_id(BrokerId(id)))

@@ -148,10 +148,6 @@ impl Broker {
         let Some((replica, log)) = self.replica(tp) else { return };
         let followed = replica.partition.follows();
         let known_epoch = replica.partition.leader_epoch();
-        if !term.rules.mirror.is_some_and(MirrorState::is_copy) && assigned.has_elected(env.node, known_epoch)
-        {
-            replica.on(env, log, Event::PrepareToLead { leader_epoch });
-        }
         if leader == env.node || usurps {
             let doubt = replica.partition.hold_for(&term, is_tiered, false);
             replica.on(env, log, doubt.map_or(Event::Lead(term), |_| Event::Hold { leader_epoch }));

@@ -61,8 +61,7 @@ impl Broker {
             return heartbeat;
         }
         let reports = self.replicas.iter().skip(usize::from(env.has(PlantedFault::WithholdReports)));
-        let reports =
-            reports.filter_map(|(tp, it)| Some((*tp, it.partition.report(&self.disk.logs[tp].history)?)));
+        let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
         let reports: Vec<_> = if env.variant.single { Vec::new() } else { reports.collect() };
         for (tp, report) in &reports {
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));

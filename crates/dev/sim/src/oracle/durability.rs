@@ -48,6 +48,8 @@ pub(super) struct Durability {
     /// The offset up to which each replica has had the committed records.
     held: BTreeMap<NodeId, Offset>,
     hits: Vec<Hit>,
+    /// Each value of `min.insync.replicas`, with the end of the committed records when it last applied.
+    minimums: BTreeMap<usize, Offset>,
     /// The offsets of each allowed removal of copies: by an election that has lost records, or by the
     /// cancellation of an unfinished copy.
     pub(super) removals: Vec<Range<Offset>>,
@@ -69,14 +71,29 @@ impl Durability {
         self.held.entry(node).and_modify(|held| *held = offset.min(*held));
     }
 
-    /// True if `node` was in sync with the record at `offset`.
-    pub(super) fn has_held(&self, node: NodeId, offset: Offset) -> bool {
-        self.held.get(&node).is_some_and(|held| *held > offset)
-    }
-
     /// True if a fault has taken the record at `offset` from `node`.
     pub(super) fn is_hit(&self, node: NodeId, offset: Offset) -> bool {
         self.hits_at(offset).any(|hit| hit.node == node)
+    }
+
+    /// Notes that `copies` replicas have been enough for the records before `end`.
+    pub(super) fn note_minimum(&mut self, end: Offset, copies: usize) {
+        let known = self.minimums.entry(copies).or_default();
+        *known = end.max(*known);
+    }
+
+    /// Checks the only excuse for a loss without consent: `min.insync.replicas` nodes have lost the record.
+    /// The lowest value since its commit counts, because a lower one lets replicas leave for good.
+    pub(super) fn check_excuse(&self, tp: TopicPartitionId, offset: Offset) -> Result<(), Violation> {
+        let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
+        let minimum = self.minimums.iter().find(|(_, end)| offset < **end).map(|(copies, _)| *copies);
+        if minimum.is_some_and(|minimum| nodes.len() >= minimum) {
+            return Ok(());
+        }
+        let what = format!(
+            "{tp:?}: the record at {offset} needs {minimum:?} copies, and only {nodes:?} have lost it"
+        );
+        wrong("committed-survives", what)
     }
 
     /// Checks that the faults explain the loss of the record at `offset` from all disks.
@@ -122,11 +139,6 @@ impl Durability {
             hit.offsets.start = hit.offsets.start.max(end);
         }
         self.hits.retain(|hit| hit.node != node || !hit.offsets.is_empty());
-    }
-
-    /// True if `node` has lost the file with the record at `offset`.
-    pub(super) fn has_lost_file(&self, node: NodeId, offset: Offset) -> bool {
-        self.hits_at(offset).any(|hit| hit.node == node && hit.cause == Cause::LostFiles)
     }
 
     /// True if a node has lost files, and still lacks their records.
@@ -201,6 +213,17 @@ impl Oracle {
         for (tp, offsets) in destroyed {
             self.damaged.insert(node);
             self.partitions.entry(tp).or_default().durability.hits.push(Hit { node, offsets, cause });
+        }
+    }
+
+    /// Notes the `min.insync.replicas` of each partition in an image that a decision replaces.
+    pub(super) fn note_minimums(&mut self, image: &Image) {
+        for (tp, history) in &mut self.partitions {
+            let Some(topic) = image.topic_by_id(tp.topic) else { continue };
+            let Some(partition) = topic.partition(tp.partition) else { continue };
+            let staying = partition.replicas.len() - partition.newcomers().count();
+            let copies = crate::broker::rules(image, &topic.name).min_insync_replicas.min(staying);
+            history.durability.note_minimum(history.end(), copies);
         }
     }
 

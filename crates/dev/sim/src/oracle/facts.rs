@@ -52,6 +52,7 @@ impl Oracle {
         self.check_partitions(&before, &batch.facts)?;
         let tps: Vec<_> = touched(&self.image, &batch.facts).into_iter().map(|(tp, _)| tp).collect();
         self.check_moves(&before, &tps)?;
+        self.note_minimums(&before);
         self.note_removed(&before, &tps);
         self.note_elections(&before, &tps, disks);
         self.check_registrations(&batch.facts, disks)?;

@@ -2,7 +2,8 @@
 //! records are committed. All other checks stay.
 //!
 //! If the topic or the operator allows an unclean election, the leader may lack any record. Every other such
-//! election is a recovery: the leader may only lack records that no replica has.
+//! election is a recovery: the leader may lack a committed record only if `min.insync.replicas` nodes have lost
+//! it, and no replica that the election had to wait for has it.
 //!
 //! The election is committed before the new leader starts. Meanwhile the old leader may commit more records.
 //! When the new leader starts, the records that its log lacks are lost. Later reports from earlier epochs do
@@ -28,18 +29,8 @@ struct Election {
     allowed: bool,
     /// The replicas whose records the leader must have otherwise.
     due: Vec<NodeId>,
-    /// The replicas that this election has not waited for, or an earlier one whose leader has not started.
-    /// Each is followed by the winner of that election.
-    skipped: Vec<(NodeId, NodeId)>,
-}
-
-impl Election {
-    /// Returns the replicas that were skipped for a winner with `entry` at `offset`. No report proves that
-    /// such a winner has never led, so its record stands against theirs.
-    fn outvoted(&self, tp: TopicPartitionId, offset: Offset, entry: Entry, disks: &Disks<'_>) -> Vec<NodeId> {
-        let has_entry = |winner| disks.log(winner, tp).and_then(|log| log.entry(offset)) == Some(entry);
-        self.skipped.iter().filter(|(_, winner)| has_entry(*winner)).map(|(node, _)| *node).collect()
-    }
+    /// True if this election has not waited for some replica, or an earlier one whose leader has not started.
+    has_skipped: bool,
 }
 
 /// The effects of unclean elections on one partition.
@@ -125,32 +116,6 @@ impl History {
         };
         let mut vanished = (from..self.end()).filter(|offset| !self.is_gap(*offset) && !is_stored(*offset));
         vanished.try_for_each(|offset| self.durability.check_loss(tp, offset, always))
-    }
-
-    /// True if no election can know that the record at `offset` beats the newer one in `elected`. A still
-    /// later leader has committed it, and has lost its disk or stays away. No other `due` replica was in
-    /// sync then, and none has a trace of that leader.
-    fn is_untraceable(
-        &self,
-        tp: TopicPartitionId,
-        offset: Offset,
-        elected: &Log,
-        due: &[NodeId],
-        disks: &Disks<'_>,
-    ) -> bool {
-        let (entry, epoch) = self.committed[usize::try_from(offset).expect("not negative")];
-        let is_between = |rival: Entry| entry.leader_epoch < rival.leader_epoch && rival.leader_epoch < epoch;
-        let is_gone = |node: &NodeId| !due.contains(node) || self.durability.has_lost_file(*node, offset);
-        let has_trace = |log: &Log| {
-            log.history.iter().any(|(led, _)| *led == epoch)
-                || log.entry(log.end() - 1).is_some_and(|last| last.leader_epoch >= epoch)
-        };
-        elected.entry(offset).is_some_and(is_between)
-            && self.leaders.get(&epoch).is_some_and(is_gone)
-            && due
-                .iter()
-                .all(|node| !self.durability.has_held(*node, offset) || self.durability.is_hit(*node, offset))
-            && !due.iter().filter_map(|node| disks.log(*node, tp)).any(has_trace)
     }
 
     /// True if a leader with a gap at `offset` was elected without a comparison of all logs.
@@ -242,6 +207,7 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let Some(log) = disks.log(node, tp) else { return Ok(()) };
+        self.note_minimums(&self.image.clone());
         let history = self.partitions.entry(tp).or_default();
         // A leader may learn of its election after the controller has replaced it.
         let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
@@ -254,18 +220,14 @@ impl Oracle {
                         log.and_then(Log::hole).is_some() && history.durability.is_set_aside(**other, kept);
                     history.kept_by(log) > kept && !is_set_aside
                 };
-                let outvoted =
-                    log.entry(kept).map_or(Vec::new(), |it| election.outvoted(tp, kept, it, disks));
-                if let Some(other) =
-                    election.due.iter().filter(|other| !outvoted.contains(other)).find(has_more)
-                    && !history.is_untraceable(tp, kept, log, &election.due, disks)
-                {
+                if let Some(other) = election.due.iter().find(has_more) {
                     let what =
                         format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
                     return wrong("most-complete-leads", what);
                 }
                 // The log may also end before a gap that an earlier loss has left.
                 let record = (kept..history.end()).find(|offset| !history.is_gap(*offset));
+                record.iter().try_for_each(|record| history.durability.check_excuse(tp, *record))?;
                 if let Some(record) = record
                     && !disks.0.keys().any(|other| has_more(&other))
                 {
@@ -288,9 +250,12 @@ impl Oracle {
             // The checks of groups forget all offsets after a loss, and need the later ones again.
             let is_offsets = self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic);
             let lost = is_affected.then(|| history.sort_out(fork, (!is_offsets).then_some(log)));
-            if election.allowed || loses || has_gap || revives || !election.skipped.is_empty() {
+            if election.allowed || loses || has_gap || revives || election.has_skipped {
                 history.adopt(election.epoch, log);
                 history.durability.lost_from(history.end(), log.end());
+                if election.allowed {
+                    history.durability.note_minimum(history.end(), 1);
+                }
             }
             if let Some(lost) = lost {
                 self.lost(tp, &lost);
@@ -369,14 +334,14 @@ impl Oracle {
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
             let is_due = |node: &NodeId| !((has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
-            let (due, away): (Vec<_>, _) = after.replicas.iter().copied().partition(is_due);
-            let mut skipped: Vec<_> = away.into_iter().map(|node| (node, after.leader)).collect();
+            let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
-            skipped.extend(unclean.awaited.last().into_iter().flat_map(|earlier| &earlier.skipped));
+            let has_skipped =
+                due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
-            unclean.skipped_logs |= allowed || !skipped.is_empty();
-            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, skipped });
+            unclean.skipped_logs |= allowed || has_skipped;
+            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, has_skipped });
             self.recoveries += usize::from(!allowed);
         }
     }

@@ -6,7 +6,7 @@
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition, Role, State};
-use crate::{LeaderEpochs, LeaderTerm, Lineage, ProducerTable, RemoteHead, recovery::LogReport};
+use crate::{LeaderEpochs, LeaderTerm, Lineage, ProducerTable, RemoteHead};
 
 /// Reason why an elected replica may lack records that the bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,21 +111,15 @@ impl Partition {
     }
 
     pub(super) fn behind_remote(&self, head: Box<RemoteHead>, out: &mut Effects) {
-        let Some(leader_epoch) = self.held_in() else { return };
-        // The history of the election describes the replaced log.
-        let epochs = head.epochs.entries();
-        let mut history = epochs[epochs.len().saturating_sub(LogReport::MAX_EPOCHS - 1)..].to_vec();
-        history.push((leader_epoch, head.local_start));
-        out.store_history = Some(history);
-        out.start_from = Some(head);
+        if self.held_in().is_some() {
+            out.start_from = Some(head);
+        }
     }
 
     pub(super) fn refilled(&mut self, log_start: Offset, out: &mut Effects) {
-        let Some(leader_epoch) = self.held_in() else { return };
-        let mut history = self.epochs_before(self.log_end, LogReport::MAX_EPOCHS - 1);
-        history.push((leader_epoch, self.log_end));
-        out.store_history = Some(history);
-        self.leader_progress(self.log_end, log_start, out);
+        if self.held_in().is_some() {
+            self.leader_progress(self.log_end, log_start, out);
+        }
     }
 }
 
@@ -222,7 +216,7 @@ mod tests {
         let behind = Event::BehindRemote(Box::new(head));
         let mut partition = opened(&[], 0);
         on(&mut partition, Event::Hold { leader_epoch: 4 });
-        assert_eq!(on(&mut partition, behind.clone()).store_history, Some(vec![(2, 0), (4, 50)]));
+        assert!(on(&mut partition, behind.clone()).start_from.is_some());
         on(&mut partition, Event::Lead(term(4)));
         assert_eq!(on(&mut partition, behind), Effects::default());
     }

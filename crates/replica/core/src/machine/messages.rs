@@ -4,7 +4,7 @@ use ottla_types::{ErrorCode, FinishedSwitch, LeaderEpoch, Millis, MirrorState, N
 
 use crate::{
     Brokers, EpochEnd, FollowerFetch, Holes, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal,
-    ProducerTable, RemoteHead, recovery::Epochs,
+    ProducerTable, RemoteHead,
 };
 
 /// Settings of the rules. They can change at any time.
@@ -37,11 +37,6 @@ pub enum Event {
         /// The leader.
         leader: NodeId,
         /// Epoch of the leader. It increases with every election.
-        leader_epoch: LeaderEpoch,
-    },
-    /// This broker is elected in a partition with other replicas. Send this event before [`Event::Lead`].
-    PrepareToLead {
-        /// Epoch in which it will lead.
         leader_epoch: LeaderEpoch,
     },
     /// This broker is elected, but has a [`Doubt`](crate::Doubt). It serves nothing until [`Event::Lead`].
@@ -154,9 +149,6 @@ pub struct Effects {
     pub store_loss: bool,
     /// Store the new value of [`Partition::holes`](crate::Partition::holes) with the log.
     pub store_holes: bool,
-    /// Store this [history](crate::recovery::LogReport::history) with the log. Sync it before
-    /// [`Event::Lead`].
-    pub store_history: Option<Epochs>,
     /// Propose this in-sync set to the controller.
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.

@@ -1,11 +1,11 @@
 //! A replica after a crash or with damaged files, until it has caught up with a leader (docs/adr/0024).
 
-use ottla_types::{LeaderEpoch, Millis, NO_LEADER, Offset};
+use ottla_types::{Millis, NO_LEADER, Offset};
 
 use super::{Effects, Partition, Role};
 use crate::{
     fetcher::Position,
-    recovery::{Epochs, LogReport, Loss},
+    recovery::{LogReport, Loss},
 };
 
 impl Partition {
@@ -58,48 +58,17 @@ impl Partition {
         }
     }
 
-    /// Returns the report for the controller. `None` if the partition has a leader. `history` is the one that
-    /// [`Effects::store_history`] has stored last.
-    pub fn report(&self, history: &Epochs) -> Option<LogReport> {
+    /// Returns the report for the controller. `None` if the partition has a leader.
+    pub fn report(&self) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
         let Position { log_start: start, log_end: end, .. } = self.position();
-        let epochs = self.epochs_before(end, LogReport::MAX_EPOCHS);
-        Some(LogReport {
-            leader_epoch,
-            start,
-            end,
-            epochs,
-            history: history.clone(),
-            loss: self.loss(),
-            unclean: self.unclean,
-        })
-    }
-
-    /// Returns the last epochs that have records before `end`.
-    pub(super) fn epochs_before(&self, end: Offset, most: usize) -> Epochs {
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
-        with_records[with_records.len().saturating_sub(most)..].to_vec()
+        let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
+        Some(LogReport { leader_epoch, start, end, epochs, is_broken: self.loss.is_some() })
     }
 
-    /// Stops all changes of the log, and lets the driver store its history.
-    ///
-    /// A new leader commits records of older epochs without a record of its own. A power cut may take them
-    /// from its log. The history then tells them from the newer records of a replaced leader.
-    pub(super) fn prepare_to_lead(&mut self, next: LeaderEpoch, out: &mut Effects) {
-        let leader_epoch = match self.role() {
-            Role::Leader(epoch) if epoch + 1 >= next => return,
-            Role::Leader(leader_epoch) | Role::Follower { leader_epoch, .. } => leader_epoch,
-        };
-        let mut history = self.epochs_before(self.log_end, LogReport::MAX_EPOCHS - 1);
-        if history.last().is_some_and(|(last, _)| *last < next) {
-            self.follow(NO_LEADER, leader_epoch, out);
-            history.push((next, self.log_end));
-            out.store_history = Some(history);
-        }
-    }
-
-    /// Notes that the disk may lack the history, the loss or the holes. Later elections rely on them, so a
+    /// Notes that the disk may lack the loss or the holes. Later elections rely on them, so a
     /// leader with other replicas commits nothing until [`stored`](Self::stored).
     pub fn await_store(&mut self) {
         self.awaits_store = true;
@@ -110,7 +79,7 @@ impl Partition {
         self.awaits_store
     }
 
-    /// Notes that the disk has the history, the loss and the holes.
+    /// Notes that the disk has the loss and the holes.
     pub fn stored(&mut self, now: Millis, out: &mut Effects) {
         self.awaits_store = false;
         self.publish_if_advanced(now, out);
@@ -175,18 +144,9 @@ mod tests {
             partition.position(),
             Position { log_start: 0, log_end: 10, last_epoch: 1, has_hole: true, hole_epoch: -1 }
         );
-        let report = partition.report(&Vec::new()).expect("there is no leader");
-        assert_eq!((report.end, report.epochs, report.loss), (10, vec![(1, 0)], partition.loss()));
+        let report = partition.report().expect("there is no leader");
+        assert_eq!((report.end, report.epochs, report.is_broken), (10, vec![(1, 0)], true));
         assert_eq!(partition.high_watermark(), 10);
-    }
-
-    #[test]
-    fn stops_following_and_stores_history_when_elected() {
-        let mut partition = with_hole();
-        on(&mut partition, Event::Follow { leader: 2, leader_epoch: 5 });
-        let effects = on(&mut partition, Event::PrepareToLead { leader_epoch: 6 });
-        assert_eq!(effects.store_history, Some(vec![(1, 0), (3, 20), (6, 30)]));
-        assert_eq!(partition.role(), Role::Follower { leader: NO_LEADER, leader_epoch: 5 });
     }
 
     #[test]
@@ -225,9 +185,6 @@ mod tests {
         let progress = |high_watermark| Event::LeaderProgress { high_watermark, log_start: 0 };
         assert!(!on(&mut partition, progress(11)).store_loss);
         assert!(on(&mut partition, progress(10)).store_loss);
-        assert_eq!(
-            partition.report(&Vec::new()).map(|report| (report.loss, report.unclean)),
-            Some((None, false))
-        );
+        assert_eq!(partition.report().map(|report| report.is_broken), Some(false));
     }
 }

@@ -4,14 +4,10 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
-use super::Loss;
-
 /// Tag of the field in BrokerHeartbeat that carries the reports. Kafka's controllers ignore it.
 pub const REPORTS_TAG: i32 = 0x4f54;
 /// Version of the encoding.
-const VERSION: u8 = 1;
-const UNCLEAN: u8 = 1;
-const HOLE: u8 = 2;
+const VERSION: u8 = 2;
 
 /// Leader epochs with their first offsets, oldest first. At most [`LogReport::MAX_EPOCHS`].
 pub type Epochs = Vec<(LeaderEpoch, Offset)>;
@@ -27,77 +23,51 @@ pub struct LogReport {
     pub end: Offset,
     /// The last epochs that have records.
     pub epochs: Epochs,
-    /// The epochs of the log when this replica last became leader. The last one is the epoch that it began
-    /// then. Empty if there is no such note.
-    pub history: Epochs,
-    /// The records that the log has lost. A hole is at `end`.
-    pub loss: Option<Loss>,
-    /// True if the broker has crashed, and the replica has not caught up with a leader since.
-    pub unclean: bool,
+    /// True if the replica lacks records that it had synced, and has not fetched them again yet.
+    pub is_broken: bool,
 }
 
 impl LogReport {
     /// Maximum number of epochs in a report.
-    pub const MAX_EPOCHS: usize = 8;
+    pub const MAX_EPOCHS: usize = 16;
 
     /// Returns the epoch of the last record; -1 if there is none.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.last().map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// Returns the offset up to which this log has the records of a leader's [`history`](Self::history).
-    /// Records before the first epoch of `history` count as the same, and so do those of omitted epochs.
-    /// Deleted records count, too, because they were committed.
-    pub fn shared_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
-        let end_in = |epochs: &[(LeaderEpoch, Offset)], epoch, end| {
-            let place = epochs.iter().position(|(known, _)| *known == epoch)?;
-            Some(epochs.get(place + 1).map_or(end, |(_, next)| *next))
-        };
-        let shared = history.iter().filter_map(|(epoch, _)| {
-            Some(end_in(&self.epochs, *epoch, self.end)?.min(end_in(history, *epoch, Offset::MAX)?))
-        });
-        let before_history = history.first().map_or(0, |(_, first)| self.end.min(*first));
-        shared.max().unwrap_or_else(|| before_history.max(self.omitted_end(history)).max(self.start))
-    }
-
-    /// Returns the offset up to which both this log and `history` have only epochs that are too old for this
-    /// report. It is 0 if the report has all epochs of the log.
-    fn omitted_end(&self, history: &[(LeaderEpoch, Offset)]) -> Offset {
-        match self.epochs.first() {
-            Some(&(oldest, first)) if self.epochs.len() >= Self::MAX_EPOCHS && first > self.start => {
-                let later = history.iter().find(|(epoch, _)| *epoch >= oldest);
-                later.map_or(first, |(_, start)| first.min(*start))
-            }
-            _ => 0,
+    /// True if this log has records, and has or has deleted all records of `other`. False if the reports
+    /// cannot show that.
+    ///
+    /// Two logs that have the same epoch at an offset are equal up to there (KIP-101). If this log has
+    /// deleted that offset, it only must not continue with an older epoch, which would show that it has
+    /// missed an unclean election.
+    pub fn contains(&self, other: &Self) -> bool {
+        let epoch_at = |offset| self.epochs.iter().rfind(|(_, first)| *first <= offset).map(|it| it.0);
+        if self.start < other.end {
+            self.end >= other.end && epoch_at(other.end - 1) == Some(other.last_epoch())
+        } else if other.epochs.is_empty() {
+            !self.epochs.is_empty()
+        } else {
+            epoch_at(self.start).is_some_and(|epoch| epoch >= other.last_epoch())
         }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
         out.put_i32(self.leader_epoch);
-        for offset in [self.start, self.end, self.loss.map_or(-1, |loss| loss.synced)] {
-            out.put_i64(offset);
-        }
-        let has_hole = self.loss.is_some_and(|loss| loss.hole.is_some());
-        out.put_u8(if self.unclean { UNCLEAN } else { 0 } | if has_hole { HOLE } else { 0 });
+        out.put_i64(self.start);
+        out.put_i64(self.end);
+        out.put_u8(self.is_broken.into());
         encode_epochs(&self.epochs, out);
-        encode_epochs(&self.history, out);
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
-        let leader_epoch = bytes.try_get_i32().ok()?;
-        let mut offset = || bytes.try_get_i64().ok();
-        let start = offset()?;
-        let end = offset()?;
-        let synced = offset()?;
-        let flags = bytes.try_get_u8().ok()?;
         Some(Self {
-            leader_epoch,
-            start,
-            end,
+            leader_epoch: bytes.try_get_i32().ok()?,
+            start: bytes.try_get_i64().ok()?,
+            end: bytes.try_get_i64().ok()?,
+            is_broken: bytes.try_get_u8().ok()? != 0,
             epochs: decode_epochs(bytes)?,
-            history: decode_epochs(bytes)?,
-            loss: (synced >= 0).then_some(Loss { synced, hole: (flags & HOLE != 0).then_some(end) }),
-            unclean: flags & UNCLEAN != 0,
         })
     }
 }
@@ -145,15 +115,13 @@ mod tests {
     use super::*;
 
     fn report(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-        let epochs = epochs.to_vec();
-        let history = vec![(1, 0), (5, 3)];
-        LogReport { leader_epoch: 9, start: 0, end, epochs, history, loss: None, unclean: true }
+        let start = epochs.first().map_or(end, |(_, first)| *first);
+        LogReport { leader_epoch: 9, start, end, epochs: epochs.to_vec(), is_broken: false }
     }
 
     #[test]
     fn decodes_its_encoding_and_rejects_cut_bytes() {
-        let lost =
-            LogReport { loss: Some(Loss { synced: 40, hole: Some(0) }), unclean: false, ..report(&[], 0) };
+        let lost = LogReport { is_broken: true, ..report(&[], 0) };
         for report in [report(&[(1, 0), (4, 7)], 12), lost] {
             let reports = vec![(TopicPartitionId { topic: TopicId::METADATA, partition: 3 }, report)];
             let bytes = encode_reports(&reports);
@@ -164,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn shares_history_up_to_the_first_difference() {
-        let history = [(1, 5), (3, 12), (6, 20)];
-        let shared = |epochs, end| report(epochs, end).shared_end(&history);
-        assert_eq!(shared(&[(1, 5), (3, 12), (6, 20)], 25), 25);
-        assert_eq!(shared(&[(1, 5), (3, 12)], 30), 20);
-        assert_eq!(shared(&[(1, 5), (2, 10)], 30), 10);
-        assert_eq!(shared(&[(1, 5)], 11), 11);
-        assert_eq!(shared(&[(0, 0)], 30), 5);
-        assert_eq!(shared(&[], 0), 0);
+    fn contains_another_log_only_when_the_epochs_show_it() {
+        let log = report(&[(1, 5), (3, 12)], 20);
+        let contains = |epochs, end| log.contains(&report(epochs, end));
+        assert!(contains(&[(1, 0), (3, 12)], 20) && contains(&[(1, 0)], 12) && contains(&[], 0));
+        assert!(!contains(&[(1, 0), (3, 12)], 21) && !contains(&[(1, 0)], 13) && !contains(&[(2, 0)], 10));
+        assert!(contains(&[(0, 0)], 3) && !contains(&[(2, 0)], 3), "this log has deleted these offsets");
+        assert!(contains(&[], 5) && !contains(&[], 6), "the other log has no epoch to compare");
+        assert!(!LogReport { start: 0, ..log.clone() }.contains(&report(&[(0, 0)], 3)), "epochs are omitted");
+        assert!(!report(&[], 30).contains(&log));
     }
 }

@@ -106,7 +106,6 @@ fn show(effects: &Effects) -> String {
         assign_epoch,
         advance_log_start,
         store_loss,
-        store_history,
         propose_isr,
         moved,
         store_holes: _,
@@ -132,9 +131,6 @@ fn show(effects: &Effects) -> String {
     }
     if *store_loss {
         out += " store_loss";
-    }
-    if let Some(history) = store_history {
-        out += &format!(" history={history:?}");
     }
     if *moved {
         out += " moved";

@@ -6,7 +6,6 @@ use ottla_config::AcksAllFsync;
 use ottla_net::blocking;
 use ottla_replica_core::{
     Effects, Event, FollowerFetch, Partition, ProducerTable, RemoteHead, ReplicaLog, Role, View,
-    recovery::Epochs,
 };
 use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
@@ -109,7 +108,6 @@ impl Replica {
             future,
             lacks_producers: &mut owned.lacks_producers,
             must_start_over: &mut owned.must_start_over,
-            unstored_history: &mut owned.unstored_history,
             is_stored: true,
         };
         owned.partition.perform(&mut log, effects);
@@ -171,8 +169,7 @@ struct DiskLog<'a> {
     future: Option<&'a FutureLog>,
     lacks_producers: &'a mut bool,
     must_start_over: &'a mut bool,
-    unstored_history: &'a mut Option<Epochs>,
-    /// False if the store has refused a history, a loss or holes.
+    /// False if the store has refused a loss or holes.
     is_stored: bool,
 }
 
@@ -250,12 +247,6 @@ impl ReplicaLog for DiskLog<'_> {
             self.replica.on_disk(|| self.log.flush())?;
         }
         self.replica.on_disk(|| self.log.advance_log_start(to, &producers))
-    }
-
-    fn store_history(&mut self, history: Epochs) {
-        let is_stored = self.replica.on_disk(|| self.log.set_history(&history)).is_some();
-        *self.unstored_history = (!is_stored).then_some(history);
-        self.is_stored &= is_stored;
     }
 
     fn store_holes(&mut self, partition: &Partition) {

@@ -55,8 +55,7 @@ pub(crate) fn parse_command(
             let since = Millis(now.0 - key(args, "ago", 0i64)?);
             let evidence = match args.next_pos() {
                 Some("refused") => Evidence::RefusedConnection,
-                Some("crashed") => Evidence::UncleanRestart,
-                _ => Evidence::CleanRestart,
+                _ => Evidence::Restart,
             };
             Command::BrokerLost { id, epoch: key(args, "epoch", epoch)?, since, evidence }
         }

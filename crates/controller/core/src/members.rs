@@ -1,0 +1,83 @@
+//! The *members* of a partition: the replicas that have received every committed record (docs/adr/0081).
+//!
+//! They are the ISR, the eligible leader replicas (ELR), and the last known ELR of KIP-966, which has the
+//! replicas that left the other two sets by a crash. Nothing is committed while the ISR is below
+//! `min.insync.replicas`, so a replica that leaves in that time misses nothing. Unlike an eligible replica, a
+//! crashed one may have lost the end of its log.
+
+use ottla_codec::{
+    persisted::metadata::{ClearElrRecord, PartitionChangeRecord},
+    text::wire,
+};
+use ottla_metadata::{Fact, Partition};
+use ottla_types::NodeId;
+
+use crate::{
+    State,
+    leadership::{Rules, SAME_LEADER},
+};
+
+impl Rules {
+    /// True if a leader with the partition's ISR commits records.
+    ///
+    /// This repeats the leader's own rule, which does not count replicas that a reassignment is still
+    /// filling. Without the ELR feature, a leader on an older Kafka broker commits with any ISR.
+    pub(crate) fn can_commit(&self, partition: &Partition) -> bool {
+        let required = self.min_isr.min(partition.replicas.len() - partition.newcomers().count());
+        !partition.isr.is_empty() && (!self.elr_enabled || partition.isr.len() >= required)
+    }
+
+    /// Returns the members in the order of the replicas.
+    ///
+    /// The two other sets count only while the ISR cannot commit. So a list that has outlasted a change of
+    /// `min.insync.replicas` is harmless.
+    pub(crate) fn members(&self, partition: &Partition) -> Vec<NodeId> {
+        let has_stalled = !self.can_commit(partition);
+        let has_left =
+            |node: &NodeId| partition.elr.contains(node) || partition.last_known_elr.contains(node);
+        let is_member = |node: &NodeId| partition.is_in_sync(*node) || (has_stalled && has_left(node));
+        partition.replicas.iter().copied().filter(is_member).collect()
+    }
+
+    /// Returns the ELR and the last known ELR that a partition has after a change of `min.insync.replicas`.
+    /// `self` has the old value.
+    ///
+    /// Kafka clears both sets. Here, they stay if the ISR is empty, because no other replica could lead
+    /// again. Otherwise the former eligible replicas remain members, until the ISR can commit.
+    pub(crate) fn after_new_minimum(&self, partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>) {
+        if partition.isr.is_empty() {
+            return (partition.elr.clone(), partition.last_known_elr.clone());
+        }
+        let mut last_known = self.members(partition);
+        last_known.retain(|node| !partition.is_in_sync(*node));
+        (Vec::new(), last_known)
+    }
+}
+
+/// Returns the records that end the eligibility of replicas when `min.insync.replicas` changes. An empty
+/// topic name means all topics.
+pub(crate) fn clear_elr(state: &State, name: &str) -> Vec<Fact> {
+    let mut facts = vec![state.fact(ClearElrRecord { topic_name: wire(name), ..Default::default() })];
+    let mut topics = state.image.topics.one_or_all(name);
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    let default = state.default_rules();
+    for topic in topics {
+        let rules = state.rules(default, topic);
+        for (index, partition) in topic.iter() {
+            let (elr, last_known) = rules.after_new_minimum(partition);
+            if elr.is_empty() && last_known.is_empty() {
+                continue;
+            }
+            facts.push(state.fact(PartitionChangeRecord {
+                partition_id: index,
+                topic_id: topic.id.0,
+                leader: SAME_LEADER,
+                leader_recovery_state: -1,
+                eligible_leader_replicas: (!elr.is_empty()).then_some(elr),
+                last_known_elr: (!last_known.is_empty()).then_some(last_known),
+                ..Default::default()
+            }));
+        }
+    }
+    facts
+}

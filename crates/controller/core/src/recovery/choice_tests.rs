@@ -1,0 +1,109 @@
+//! Examples of the election rule. The model in `model_tests` checks all small histories.
+
+use ottla_metadata::LeaderRecoveryState;
+use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
+
+use super::{
+    Presence::{Absent, Reported, Silent},
+    *,
+};
+
+fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
+    let start = epochs.first().map_or(end, |(_, first)| *first);
+    LogReport { leader_epoch: 9, start, end, epochs: epochs.to_vec(), is_broken: false }
+}
+
+fn broken(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
+    LogReport { is_broken: true, ..log(epochs, end) }
+}
+
+/// Returns the leader before the timeout, after it, and by an unclean election. The replicas are 1, 2 and 3,
+/// and the first member has led last.
+fn leaders(members: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 3] {
+    let partition = Partition {
+        replicas: vec![1, 2, 3],
+        directories: Vec::new(),
+        isr: Vec::new(),
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        elr: Vec::new(),
+        last_known_elr: members.to_vec(),
+        leader: NO_LEADER,
+        leader_recovery_state: LeaderRecoveryState::Recovered,
+        leader_epoch: 9,
+        partition_epoch: 9,
+    };
+    let ballot = Ballot::new(&partition, members.to_vec(), |node| replicas[node.unsigned_abs() as usize - 1]);
+    [ballot.automatic_winner(false), ballot.automatic_winner(true), ballot.unclean_winner()]
+}
+
+fn winner(members: &[NodeId], logs: [&LogReport; 3]) -> Option<NodeId> {
+    leaders(members, logs.map(Reported))[0]
+}
+
+#[test]
+fn elects_the_most_complete_member() {
+    let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+    assert_eq!(winner(&[3, 1, 2], [&short, &long, &log(&[], 0)]), Some(2));
+    assert_eq!(winner(&[3, 1, 2], [&log(&[(1, 0), (2, 5)], 6), &long, &short]), Some(1), "a newer epoch");
+    assert_eq!(winner(&[3, 1, 2], [&long, &log(&[], 200), &short]), Some(2), "the others are outdated");
+}
+
+#[test]
+fn prefers_the_last_leader_when_logs_are_equal() {
+    let same = log(&[(1, 0)], 5);
+    assert_eq!(winner(&[3, 2], [&same, &same, &same]), Some(3));
+    assert_eq!(winner(&[3, 2], [&same, &same, &broken(&[(1, 0)], 5)]), Some(2));
+}
+
+/// Figure 8 of the Raft paper. Broker 3 has committed offset 1 of epoch 0, without a record of its own epoch.
+#[test]
+fn keeps_a_committed_record_when_a_replaced_leader_has_a_newer_one() {
+    let (committed, replaced) = (log(&[(0, 0)], 2), log(&[(0, 0), (1, 1)], 30));
+    assert_eq!(leaders(&[3, 1], [&committed, &replaced, &broken(&[], 0)].map(Reported)), [Some(1); 3]);
+}
+
+#[test]
+fn elects_another_replica_when_it_continues_the_members_log() {
+    let member = log(&[(1, 0)], 10);
+    assert_eq!(winner(&[3], [&log(&[(1, 0)], 12), &log(&[(1, 0), (2, 12)], 15), &member]), Some(2));
+    assert_eq!(winner(&[3], [&log(&[(2, 40)], 50), &member, &member]), Some(1), "it has deleted that log");
+}
+
+/// Broker 1 has missed the unclean election of epoch 5, and has deleted beyond the end of the new log.
+#[test]
+fn ignores_a_late_start_when_its_log_was_replaced() {
+    let member = log(&[(1, 0), (5, 10)], 20);
+    for replaced in [log(&[(3, 32)], 39), log(&[], 39)] {
+        assert_eq!(winner(&[3], [&replaced, &member, &member]), Some(3));
+    }
+}
+
+#[test]
+fn waits_for_an_operator_when_two_longer_logs_differ() {
+    let logs = [log(&[(1, 0)], 20), log(&[(1, 0), (2, 10)], 12), log(&[(1, 0)], 10)];
+    assert_eq!(leaders(&[3], logs.each_ref().map(Reported)), [None, None, Some(2)]);
+}
+
+#[test]
+fn waits_for_an_operator_when_all_members_are_broken() {
+    let logs = [log(&[(1, 0)], 20), broken(&[(1, 0)], 5), broken(&[], 0)];
+    assert_eq!(leaders(&[3, 2], logs.each_ref().map(Reported)), [None, None, Some(1)]);
+}
+
+#[test]
+fn ends_the_wait_only_when_the_absent_replica_is_no_member() {
+    let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+    let replicas = [Absent, Reported(&long), Reported(&short)];
+    assert_eq!(leaders(&[3, 2], replicas), [None, Some(2), Some(2)]);
+    assert_eq!(leaders(&[3, 1], replicas), [None, None, Some(2)]);
+    assert_eq!(leaders(&[3], [Absent, Silent, Absent]), [None; 3]);
+}
+
+#[test]
+fn prefers_a_kafka_broker_only_to_a_broken_log() {
+    assert_eq!(leaders(&[2, 3], [Silent, Reported(&log(&[(1, 0)], 5)), Silent]), [Some(2); 3]);
+    let damaged = broken(&[(1, 0)], 5);
+    assert_eq!(leaders(&[2, 3], [Silent, Reported(&damaged), Silent]), [Some(3); 3]);
+    assert_eq!(leaders(&[2], [Silent, Reported(&damaged), Silent]), [None, None, Some(1)]);
+}
