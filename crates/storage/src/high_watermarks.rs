@@ -9,10 +9,12 @@ use ottla_types::{Offset, TopicPartition};
 
 use crate::{
     fault::Fault,
+    free::remove_if_there,
     log::Log,
     names,
     reader::SharedDir,
     shared::{HighWatermarksFile, Line},
+    text,
 };
 
 impl SharedDir {
@@ -22,13 +24,12 @@ impl SharedDir {
         self.write_changed_high_watermarks()
     }
 
-    /// Writes the file if this partition's offset may be too high. On a full disk, the next checkpoint does
-    /// that, because a truncation may be needed to free space.
+    /// Writes the file if this partition's offset may be too high.
     pub(crate) fn correct_high_watermark(&self, partition: &TopicPartition) -> Result<(), Fault> {
         if !self.high_watermarks_file.too_high.lock().contains_key(partition) {
             return Ok(());
         }
-        self.write_changed_high_watermarks().or_else(Fault::unless_temporary)
+        self.write_or_remove_high_watermarks()
     }
 
     /// Writes the file if the start has found one of its logs shorter, or not at all.
@@ -39,7 +40,21 @@ impl SharedDir {
                 self.high_watermarks_file.lowered(partition);
             }
         }
-        self.write_changed_high_watermarks().or_else(Fault::unless_temporary)
+        self.write_or_remove_high_watermarks()
+    }
+
+    /// Makes sure that no offset in the file is too high. A full disk must not prevent that, because a
+    /// truncation may be needed to free space. The old file is then removed, which usually makes room for the
+    /// new one. A start without the file is safe, because it takes no record for committed.
+    fn write_or_remove_high_watermarks(&self) -> Result<(), Fault> {
+        match self.write_changed_high_watermarks() {
+            Err(fault) if fault.is_disk_full() => {
+                remove_if_there(&self.path.join(names::HIGH_WATERMARKS))?;
+                self.files.with_room(|| text::sync_path(&self.path))?;
+                self.write_high_watermarks().or_else(Fault::unless_temporary)
+            }
+            written => written,
+        }
     }
 
     fn write_changed_high_watermarks(&self) -> Result<(), Fault> {

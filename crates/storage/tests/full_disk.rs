@@ -240,3 +240,34 @@ fn child_truncates_on_a_full_disk() {
     assert_eq!((log.log_end(), log.epochs()), (16, epochs));
     assert!(read_all(&log.reader(), 0, 1 << 20) == bytes);
 }
+
+#[test]
+fn lowers_the_high_watermark_after_filling_a_small_disk() {
+    on_a_small_disk("child_lowers_the_high_watermark", 64);
+}
+
+/// Runs in the child process.
+#[test]
+fn child_lowers_the_high_watermark() {
+    let Some(path) = std::env::var_os(DISK) else { return };
+    let path = Path::new(&path);
+    meta().format(path).expect("formats");
+    let dir = open(path);
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
+    let batches: Vec<Stamped> = (0..5).map(|offset| simple(offset, 20)).collect();
+    log.append(&batches).expect("appends");
+    log.set_high_watermark(5);
+    dir.checkpoint().expect("checkpoints");
+    dir.write_kafka_checkpoints().expect("writes");
+
+    fill_with_zeros(path);
+    log.truncate_to(2).expect("the store has allocated some space in advance");
+    fs::remove_file(path.join("other")).expect("removes");
+    // No other replica has the new records when the broker is killed.
+    log.append(&batches[2..]).expect("appends");
+    drop((log, dir));
+    let collect = Collect::new(LogConfig::default());
+    open(path).load(&collect).expect("loads");
+    let log = &collect.into_logs()[0];
+    assert_eq!((log.log_end(), log.checkpointed_high_watermark()), (5, Some(2)));
+}
