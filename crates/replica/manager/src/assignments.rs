@@ -40,6 +40,14 @@ impl Pending {
         true
     }
 
+    /// Queues a replica's dir even if the current request has it. False if the same dir is already queued.
+    ///
+    /// The controller may have handled that request already, and after it an older one that had timed out.
+    /// No later image would then cause another report.
+    fn add_again(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
+        self.queued.insert(id, dir) != Some(dir)
+    }
+
     /// Fills the next request. `assigned` returns the dir in the metadata; `None` for deleted partitions.
     /// Returns the dirs that need no request, because the metadata already has them.
     fn fill_request(&mut self, assigned: impl Fn(TopicPartitionId) -> Option<Uuid>) -> ReplicaDirs {
@@ -125,8 +133,9 @@ impl Assignments {
     /// Reports the dir of a replica's log, or that the replica has withdrawn.
     pub(crate) fn report(&self, replica: &Replica) {
         // The dir is read under the lock, so that the last report has the last state.
-        let add =
-            |pending: &mut Pending| replica.reported_dir().is_some_and(|dir| pending.add(replica.id(), dir));
+        let add = |pending: &mut Pending| {
+            replica.reported_dir().is_some_and(|dir| pending.add_again(replica.id(), dir))
+        };
         if self.has_dirs() && self.update(add) {
             self.signal.notify_one();
         }

@@ -427,6 +427,8 @@ fn places_replicas_by_request_or_by_number_of_logs() {
 struct TestController {
     dirs: Arc<Mutex<Vec<(i32, Uuid)>>>,
     refuses: Arc<AtomicBool>,
+    /// Responses wait while a test holds this lock.
+    responses: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ControllerLink for TestController {
@@ -466,6 +468,7 @@ impl ControllerLink for TestController {
                 }
                 answer.directories.push(reported);
             }
+            drop(self.responses.lock().await);
             Ok(answer)
         })
     }
@@ -566,6 +569,28 @@ async fn reports_dirs_and_lost_replicas_to_the_controller() {
     // A report from before the failure may have arrived first.
     assert_eq!(controller.take_last(), BTreeMap::from([(3, lost)]));
     manager.close(1).expect("closes the online dir");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reports_its_dir_again_after_a_late_withdrawal() {
+    let node = Node::new(1);
+    node.assigned(0, A);
+    let manager = node.start();
+    let controller = TestController::default();
+    controller.start(&manager);
+    let responses = controller.responses.lock().await;
+    node.assigned(0, directory::WITHDRAWN);
+    node.apply(&manager);
+    until("the dir is reported", || !controller.dirs.lock().is_empty());
+    // An old request undoes the report, and the broker sees that before it gets the response.
+    for dir in [A, directory::WITHDRAWN] {
+        node.assigned(0, dir);
+        node.apply(&manager);
+    }
+    drop(responses);
+    manager.dirs_assigned().await;
+    assert_eq!(controller.take(), [(0, A), (0, A)]);
+    manager.close(1).expect("closes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
