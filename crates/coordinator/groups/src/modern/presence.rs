@@ -192,6 +192,8 @@ impl<K: Rules> ModernGroup<K> {
         self.put(turn, ModernRecord::Member(new.clone(), Some(profile)));
         self.put(turn, ModernRecord::Target(new.clone(), Some(target)));
         self.put(turn, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
+        // The load could not check the predecessor's target, because a member that is away has no epoch.
+        self.replace_lost_target(turn, new);
         // A running computation has the old member id.
         self.is_job_void = true;
         Ok(())

@@ -27,6 +27,31 @@ impl<K: Rules> ModernGroup<K> {
         self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
     }
 
+    /// Starts a new epoch if the member has a partition that it subscribes to, but that is in no target. The
+    /// log has then lost a target, and the partition would have no owner once the member gives it up.
+    pub(super) fn replace_lost_target(&mut self, turn: &mut Turn<'_, '_>, id: &str) {
+        let Some(profile) = self.profiles.get(id) else { return };
+        let current = self.current(id);
+        let own_target = self.targets.get(id).cloned().unwrap_or_default();
+        let mut extra = BTreeSet::new();
+        for item in current.assigned.keys().filter(|item| !own_target.contains(*item)) {
+            if K::is_exclusive(item) && K::wants(&self.own, &turn.cluster.image, profile, item) {
+                extra.insert(item);
+            }
+        }
+        if extra.is_empty() || self.group_epoch() > self.target_epoch() {
+            return;
+        }
+        for item in self.targets.values().flat_map(|target| target.iter()) {
+            extra.remove(item);
+        }
+        if !extra.is_empty() {
+            let topics_hash = self.topics_hash();
+            let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
+            self.next_epoch(turn, topics_hash, metadata);
+        }
+    }
+
     /// True while a target assignment is being computed.
     pub(crate) fn is_assigning(&self) -> bool {
         self.job.is_some()
