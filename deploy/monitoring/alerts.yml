@@ -32,7 +32,7 @@ groups:
           description: >-
             Start the brokers of their replicas. If a broker or its disk is lost for good, the partitions wait for you.
             `ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions`
-            ends the wait, and gives up the records that no running replica has.
+            elects the best running replica, and gives up the records that it lacks.
       - alert: PartitionsBelowMinInSyncReplicas
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m
@@ -79,6 +79,9 @@ groups:
         expr: ottla_replica_losses_total > 0 and time() - process_start_time_seconds < 3600
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} had lost records when it started. Check the disk"
+          description: >-
+            They stay out of the ISR until another replica has refilled them, which needs room for a second copy of each log.
+            A partition without a healthy replica may wait for you. The broker's log names the missing offsets and the remedy.
       - alert: RevocationListExpires
         expr: ottla_ssl_crl_remaining_seconds < 21600
         annotations:

@@ -1,6 +1,6 @@
 """A topic with one partition and numbered records, for tests of a single fault."""
 
-from harness.disks import checks, logs
+from harness.disks import checks, consent, logs
 from harness.disks.client import Client
 from harness.disks.machines import Machines
 from harness.nodes.cluster import Node
@@ -10,7 +10,6 @@ TOPIC = "numbers"
 PARTITION = (TOPIC, 0)
 #: A segment has exactly five batches of `Numbers.write`.
 FIVE_PER_SEGMENT = {"internal.segment.bytes": "1400"}
-_UNCLEAN = 1
 
 
 class Numbers:
@@ -64,9 +63,9 @@ class Numbers:
         assert not self.machines.watch(lambda: self.leader(asked) != -1), f"node {self.leader(asked)} was elected"
 
     def elect_uncleanly(self) -> None:
-        """Sends the request of `kafka-leader-election.sh --election-type unclean`."""
-        election = {"ElectionType": _UNCLEAN, "TopicPartitions": [{"Topic": TOPIC, "Partitions": [0]}]}
-        self.client.insist((), "ElectLeaders", 1, election)
+        """Sends the request of `kafka-leader-election.sh --election-type unclean`. Fails if there is a leader."""
+        asked = next(node for node in self.machines.brokers if node.alive() and not node.paused)
+        consent.elect_uncleanly(asked, TOPIC)
 
     def assert_everywhere(self, count: int) -> None:
         """Waits until all replicas are in sync. Each must have the first `count` records, and so must consumers."""

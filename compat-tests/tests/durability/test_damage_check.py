@@ -1,4 +1,4 @@
-"""`ottla storage check` finds damage in the log dir of a stopped broker, and cuts it out."""
+"""`ottla storage check` finds damage in the log dir of a stopped broker, and `salvage` cuts it out."""
 
 import os
 import subprocess
@@ -24,9 +24,9 @@ def originals(tmp_path):
         yield originals
 
 
-def check(node, *options: str, answers: str = "") -> tuple[int, str]:
+def tool(node, *arguments: str, answers: str = "") -> tuple[int, str]:
     """Returns the exit status and all output."""
-    command = [*node.binary, "storage", "check", *options, str(node.data)]
+    command = [*node.binary, "storage", *arguments, str(node.data)]
     done = subprocess.run(command, input=answers, capture_output=True, text=True, timeout=settings.PATIENCE)
     return done.returncode, done.stdout + done.stderr
 
@@ -60,11 +60,16 @@ def assert_consumer_gets_all_but(originals: Originals, index: int, cut: range) -
     assert [(message.offset(), message.value()) for message in read if message.partition() == index] == kept
 
 
+def assert_reports_only_the_loss(node) -> None:
+    """A salvaged log counts as broken until it has led."""
+    assert rot.lines(node, " ERROR ") == rot.lines(node, " ERROR ", "has lost records")
+
+
 def test_keeps_clean_stop_when_log_dir_is_whole(originals):
     node = stopped(originals)
     before, marker = segments(node), (node.data / ".kafka_cleanshutdown").read_bytes()
-    for options in ([], ["--cut", "--yes"]):
-        status, output = check(node, *options)
+    for options in (["check"], ["salvage", "--yes"]):
+        status, output = tool(node, *options)
         assert status == 0, output
         assert segments(node) == before
         assert (node.data / ".kafka_cleanshutdown").read_bytes() == marker
@@ -77,7 +82,7 @@ def test_refuses_log_dir_when_its_broker_runs(originals):
     node = originals.machines.nodes[1]
     damage(node, 0, 0, "value")
     before = segments(node)
-    status, output = check(node, "--cut", "--yes")
+    status, output = tool(node, "salvage", "--yes")
     assert status != 0 and str(node.data) in output and "lock" in output, output
     assert segments(node) == before
     originals.write([(PLAIN, 1)])
@@ -87,21 +92,22 @@ def test_cuts_only_when_the_answer_is_yes(originals):
     node = stopped(originals)
     spots = [damage(node, 0, 0, "value"), damage(node, 1, -1, "leader epoch")]
     before = segments(node)
-    status, output = check(node)
+    status, output = tool(node, "check")
     cuts = [reported(output, spot) for spot in spots]
     assert (status, cuts[0]) == (1, offsets(spots[0].batch))
     for answers in ("n\nn\n", "\n\n", ""):
-        assert check(node, "--cut", answers=answers)[0] == 1
+        assert tool(node, "salvage", answers=answers)[0] == 1
         assert segments(node) == before
-    assert check(node, "--cut", answers="y\nn\n")[0] == 1
-    assert sum(str(spot.file) in check(node)[1] for spot in spots) == 1
-    assert check(node, "--cut", answers="y\n")[0] == 0
-    assert check(node)[0] == 0
+    assert tool(node, "salvage", answers="y\nn\n")[0] == 1
+    assert sum(str(spot.file) in tool(node, "check")[1] for spot in spots) == 1
+    assert tool(node, "salvage", answers="y\n")[0] == 0
+    assert "is damaged" not in tool(node, "check")[1]
     originals.machines.boot()
     originals.write(list(originals))
     for index, cut in enumerate(cuts):
         assert_consumer_gets_all_but(originals, index, cut)
-    assert not rot.lines(node, " ERROR ")
+    assert_reports_only_the_loss(node)
+    assert tool(stopped(originals), "check")[0] == 0
 
 
 @pytest.mark.parametrize("number, said", [(8, "is damaged: offsets"), (-1, "damaged log ends")])
@@ -110,7 +116,7 @@ def test_reports_damage_when_the_broker_was_killed(originals, number, said):
     originals.machines.kill(node := originals.machines.nodes[1])
     rot.spots(node.segments(PLAIN)[-1])[number].flip("value")
     before = segments(node)
-    status, output = check(node)
+    status, output = tool(node, "check")
     assert status == 1 and said in output, output
     assert (segments(node) == before) == (number >= 0)
 
@@ -118,7 +124,7 @@ def test_reports_damage_when_the_broker_was_killed(originals, number, said):
 @pytest.mark.root("changes the owner of a file")
 def test_refuses_root_when_the_broker_is_another_user(originals):
     os.chown((node := stopped(originals)).data / ".lock", 1234, 1234)
-    status, output = check(node)
+    status, output = tool(node, "check")
     assert status == 1 and "sudo -u '#1234'" in output, output
 
 
@@ -127,13 +133,13 @@ def test_refuses_root_when_the_broker_is_another_user(originals):
 def test_serves_other_batches_when_a_header_was_cut(originals, field):
     node = stopped(originals)
     spot = damage(node, 0, 0, field)
-    cut = reported(check(node)[1], spot)
+    cut = reported(tool(node, "check")[1], spot)
     assert len(cut) <= 14, "a block has seven batches of two records"
-    assert check(node, "--cut", "--yes")[0] == 0
+    assert tool(node, "salvage", "--yes")[0] == 0
     originals.machines.boot()
     originals.write(list(originals))
     assert_consumer_gets_all_but(originals, 0, cut)
-    assert not rot.lines(node, " ERROR ")
+    assert_reports_only_the_loss(node)
 
 
 def test_coordinator_loads_when_its_damaged_commit_was_cut(originals):
@@ -147,6 +153,6 @@ def test_coordinator_loads_when_its_damaged_commit_was_cut(originals):
     machines.until_logged(node, "__consumer_offsets-0 has no healthy copy")
     originals.write([partition])
     assert error_in(client.ask(node, *requests.offset_fetch(7, "damaged", PLAIN)))
-    assert check(stopped(originals), "--cut", "--yes")[0] == 0
+    assert tool(stopped(originals), "salvage", "--yes")[0] == 0
     machines.boot()
     assert [client.committed_offset(group, partition) for group in ("damaged", "other")] == [1, 3]

@@ -33,7 +33,7 @@ def assert_reported(machines: rot.Rotting, partition, spot: rot.Spot) -> range:
     node = machines.nodes[1]
     found = machines.until_logged(node, " ERROR ", f"{rot.name(partition)} is damaged", str(spot.file))
     remedy = machines.until_logged(node, " ERROR ", f"{rot.name(partition)} has no healthy copy", str(spot.file))
-    assert f"ottla storage check --cut {node.data}" in remedy
+    assert f"ottla storage salvage {node.data}" in remedy
     assert rot.offsets_in(found) == rot.offsets_in(remedy)
     assert set(offsets(spot.batch)) <= set(rot.offsets_in(found))
     return rot.offsets_in(found)

@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from harness.checks.replicas import partition_bytes
-from harness.disks import logs, rot
+from harness.disks import consent, logs, rot
 from harness.disks.client import GROUP
 from harness.disks.originals import COMPACTED, PLAIN, Originals
 from harness.nodes import acls, sasl
@@ -120,8 +120,9 @@ def test_repairs_last_replica_before_a_move_drops_the_other(tmp_path):
         assert [originals.difference(node, one) for one in partitions] == [None, None]
 
 
+@pytest.mark.long
 def test_follower_gets_in_sync_when_log_ends_in_a_gap(tmp_path):
-    """The first start accepts a gap. The second one finds no segment after it."""
+    """The first salvage fills a gap. The second one finds no segment after it."""
     with rot.Rotting(tmp_path, "1+2", ONLY_READS) as machines:
         leader, follower = machines.brokers
         originals, [partition] = filled(machines, [[leader.number]])
@@ -131,12 +132,12 @@ def test_follower_gets_in_sync_when_log_ends_in_a_gap(tmp_path):
             machines.terminate(leader)
             segment.unlink()
             machines.boot()
+            consent.elect_uncleanly(leader, PLAIN)
             originals.client.list_offset(partition, -1)
         moves = [{"PartitionIndex": 0, "Replicas": [follower.number]}]
         body = {"TimeoutMs": 30_000, "Topics": [{"Name": PLAIN, "Partitions": moves}]}
         originals.client.insist((), "AlterPartitionReassignments", 0, body)
         machines.until("the move", lambda: originals.leader(partition) == follower.number)
-        assert rot.lines(leader, "ended in a gap")
 
 
 def test_new_follower_gets_whole_log_when_leader_is_damaged(tmp_path):

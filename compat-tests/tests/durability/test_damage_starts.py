@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from harness.clients import rdkafka
-from harness.disks import checks, rot
+from harness.disks import checks, consent, rot
 from harness.disks.client import Client
 from harness.disks.originals import PLAIN, Originals
 from harness.wire import markers
@@ -93,7 +93,7 @@ def test_keeps_transactions_when_an_abort_marker_is_cut(tmp_path):
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
         damage_abort_marker(machines)
         node = machines.nodes[1]
-        assert node.storage("check", "--cut", "--yes", str(node.data)).returncode == 0
+        consent.salvage(node)
         machines.boot()
         assert committed(machines) == COMMITTED
         # Without its store, the node knows only the segments, like a new follower.

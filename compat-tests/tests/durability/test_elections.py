@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from harness.disks import logs
+from harness.disks import checks
 from harness.disks.calls import failing_calls
 from harness.disks.client import error_in, produce_body
 from harness.disks.logs import DAMAGES
@@ -48,9 +48,11 @@ def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
     numbers.assert_everywhere(28)
 
 
-@pytest.mark.parametrize("damage", ["removed active segment", "removed directory"])
+@pytest.mark.parametrize(
+    "damage", ["removed active segment", pytest.param("removed directory", marks=pytest.mark.long)]
+)
 def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
-    """The best available log is the damaged one, or the lagging one. The absent replica is not eligible."""
+    """The damaged replica is the only member, so nothing proves that the absent one is complete."""
     machines, numbers = start(new_machines, 3)
     damaged, lagging, absent = machines.brokers
     machines.terminate(lagging)
@@ -60,14 +62,17 @@ def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
     machines.boot(damaged, lagging)
     numbers.assert_no_election(lagging)
     machines.boot()
+    numbers.assert_no_election(lagging)
+    numbers.elect_uncleanly()
     numbers.assert_everywhere(28)
 
 
-# ---- the operator decides about a hole
+# ---- the operator decides about lost files
 
 
-def make_hole(new_machines):
-    """Node 2 lacks the records 15 to 19, and node 3 lacks 20 to 27. Both run, and neither is elected."""
+@pytest.mark.long
+def test_elects_the_log_that_keeps_most_when_none_is_whole(new_machines):
+    """Node 2 lacks the records 15 to 19, and node 3 lacks 20 to 27."""
     machines, numbers = start(new_machines, 2)
     damaged, lagging = machines.brokers
     machines.terminate(lagging)
@@ -76,54 +81,36 @@ def make_hole(new_machines):
     DAMAGES["removed middle segment"](damaged.segments(TOPIC))
     machines.boot()
     numbers.assert_no_election(lagging)
-    return machines, numbers
-
-
-def test_keeps_records_of_hole_when_elected_at_once(new_machines):
-    _, numbers = make_hole(new_machines)
     numbers.elect_uncleanly()
-    numbers.assert_everywhere(20)
-
-
-def test_keeps_later_records_when_others_are_stopped(new_machines):
-    machines, numbers = make_hole(new_machines)
-    lagging, kept = machines.nodes[3], [*range(15), *range(20, 28)]
-    machines.terminate(lagging)
-    numbers.elect_uncleanly()
-    assert numbers.read(28) == kept
-    machines.boot()
     numbers.until_in_sync()
-    assert numbers.read(28) == kept
-    numbers_in = lambda files: [int(record.value) for record in logs.read(sorted(files)).records]
-    assert numbers_in(lagging.segments(TOPIC)) == kept
-    machines.until("the warning", lambda: "may have the only copy" in lagging.log)
-    assert numbers_in(lagging.data.glob("*-stray/*.log")) == list(range(15, 20))
+    assert checks.until_agreed(machines, PARTITION) == 28
+    assert numbers.read(28) == [*range(15), *range(20, 28)]
 
 
 @pytest.mark.long
 @pytest.mark.root("strace attaches to the broker")
 def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
-    """With its old hole, the leader would tell the controller that its log ends at offset 15."""
-    machines, numbers = make_hole(new_machines)
-    damaged, lagging = machines.brokers
-    machines.terminate(lagging)
+    """With its old loss, the next start would treat the leader's log as broken."""
+    machines, numbers = start(new_machines, 2, timeout_ms=3_600_000)
+    damaged, absent = machines.brokers
+    machines.terminate(absent, damaged)
+    DAMAGES["removed first segment"](damaged.segments(TOPIC))
+    machines.boot(damaged)
     store = damaged.data / STORE
     with failing_calls(damaged, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
         numbers.elect_uncleanly()
         machines.until("the election", lambda: "leads without its lost records" in damaged.log)
-        at_end = requests.only_partition(numbers.client.insist(PARTITION, *requests.fetch(10, TOPIC, 28)), TOPIC)
-        assert at_end["HighWatermark"] == 15, "the records after the hole must not be committed yet"
         machines.until("the warning", lambda: "whose election this broker cannot store" in damaged.log)
     numbers.write(1)
     machines.kill(damaged)
     machines.boot()
     assert "has lost records" not in damaged.log
-    assert numbers.read(29) == [*range(15), *range(20, 29)]
+    assert numbers.read(21) == list(range(5, 21))
 
 
 @pytest.mark.long
-def test_elects_when_only_replaced_records_precede_a_hole(new_machines):
-    """The old leader has its own records from offset 20 on, and a hole at 25. The last leader's log ends at 22."""
+def test_elects_when_only_replaced_records_precede_a_gap(new_machines):
+    """The old leader has its own records from offset 20 on, and a gap at 25. The last leader's log ends at 22."""
     machines, numbers = start(new_machines, 2, min_isr=2, timeout_ms=3_600_000)
     old, last = machines.brokers
     machines.terminate(last)
@@ -139,7 +126,7 @@ def test_elects_when_only_replaced_records_precede_a_hole(new_machines):
     numbers.write(2)
     machines.kill(last)
     machines.boot()
-    assert "lacks offset 25, but has later ones" in old.log
+    assert "has lost records: the offsets 25 to" in old.log
     numbers.assert_everywhere(22)
 
 

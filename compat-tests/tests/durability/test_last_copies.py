@@ -119,17 +119,4 @@ def test_keeps_segment_when_the_leader_has_lost_it(new_machines, policy, own, le
     numbers.until_in_sync()
     assert list(follower.data.glob("*-stray")), "the only copy is gone"
     machines.until("the warning", lambda: "may have the only copy" in follower.log)
-    assert kept(follower) == list(range(5 * leaders, 5 * leaders + 5))
-
-
-@LONG
-def test_deletes_kept_segments_when_they_are_fetched(new_machines):
-    machines = new_machines("1+2")
-    follower, numbers = machines.nodes[3], Numbers(machines, [2, 3], FIVE_PER_SEGMENT)
-    numbers.write(28)
-    machines.terminate(follower)
-    follower.segments(TOPIC)[1].unlink()
-    machines.boot()
-    numbers.assert_everywhere(28)
-    assert "keeps segments in" in follower.log
-    machines.until("the deletion", lambda: not list(follower.data.glob("*-stray")))
+    assert kept(follower) == [number for number in range(28) if number // 5 != own]

@@ -22,7 +22,7 @@ def batch(producer: int, sequence: int = 0) -> bytes:
 
 @pytest.mark.parametrize("restart", [None, "kill", pytest.param("terminate", marks=pytest.mark.long)])
 def test_stores_retry_when_its_segment_was_lost(new_machines, restart):
-    """Five producers fill a segment each. Only the first start after the loss sees the holes."""
+    """Five producers fill a segment each. The salvage must forget the lost batches."""
     machines = new_machines("1")
     node, numbers = machines.nodes[1], Numbers(machines, [1], FIVE_PER_SEGMENT)
     client = numbers.client
@@ -33,6 +33,7 @@ def test_stores_retry_when_its_segment_was_lost(new_machines, restart):
     for segment in node.segments(TOPIC)[::2]:
         segment.unlink()
     machines.boot()
+    numbers.elect_uncleanly()
     assert numbers.read(26) == [101] * 5 + [103] * 5 + [104]
     if restart:
         getattr(machines, restart)(node)
@@ -79,55 +80,6 @@ def test_stores_retry_when_replaced_offsets_were_deleted(new_machines, replaced)
 
     assert client.produce(PARTITION, batch(100)) == 5
     assert numbers.read(6) == [100]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("old_start", [0, 4], ids=["kept", "deleted"])
-def test_stores_retry_when_an_unclean_election_lost_it(new_machines, old_start):
-    """The old leader has committed the batch. Its successor writes another one at that offset, and deletes it."""
-    machines = new_machines("1+2")
-    old, new = machines.brokers
-    numbers = Numbers(machines, [old.number, new.number], {"min.insync.replicas": "1"})
-    numbers.write(3)
-    machines.terminate(new)
-    assert numbers.client.produce(PARTITION, batch(100)) == 3
-    numbers.delete_before(old_start)
-    machines.terminate(old)
-    machines.boot(new)
-    numbers.elect_uncleanly()
-    numbers.write(1)
-    numbers.delete_before(4)
-    machines.terminate(new)
-    machines.boot()
-    numbers.until_in_sync()
-    machines.terminate(new)
-
-    assert numbers.client.produce(PARTITION, batch(100)) == 4
-    assert numbers.read(5) == [100]
-
-
-@pytest.mark.long
-def test_stores_retry_when_a_follower_deleted_the_hole(new_machines):
-    """Both logs begin after the hole, and have the same records."""
-    machines = new_machines("1+2")
-    whole, elected = machines.brokers
-    numbers = Numbers(machines, [2, 3], FIVE_PER_SEGMENT | {"min.insync.replicas": "1"})
-    for producer in range(100, 115):
-        numbers.client.produce(PARTITION, batch(producer))
-    machines.terminate(elected)
-    numbers.delete_before(12)
-    machines.terminate(whole)
-    elected.segments(TOPIC)[1].unlink()
-    machines.boot(elected)
-    numbers.elect_uncleanly()
-    assert 107 not in numbers.read(15)
-    numbers.delete_before(12)
-    machines.boot()
-    numbers.until_in_sync()
-    machines.terminate(elected)
-
-    assert numbers.client.produce(PARTITION, batch(107)) == 15
-    assert numbers.read(16) == [112, 113, 114, 107]
 
 
 def test_knows_duplicate_when_it_was_stored_and_deleted(new_machines):

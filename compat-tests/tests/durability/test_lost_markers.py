@@ -1,16 +1,18 @@
-"""Transactions keep their outcomes if their markers are lost (docs/adr/0069)."""
+"""Transactions keep their outcomes if their markers are lost (docs/adr/0081)."""
 
 import shutil
 import signal
+import subprocess
 
 import pytest
 
 from harness.checks.commands import MAIN
 from harness.clients import rdkafka
-from harness.disks import checks, rot
+from harness.disks import checks, consent, rot
 from harness.disks.client import Client
 from harness.nodes.compaction import cleaned_to
 from harness.settings import PATIENCE
+from harness.tiering import LATEST
 from harness.topics import reassign
 from harness.wire import markers
 from harness.wire.raw import build_batch
@@ -40,29 +42,30 @@ def write(machines, replicas: list[int], segments=SEGMENTS) -> Client:
     return client
 
 
+def give_up(machines, node) -> None:
+    """Ends the wait of the partition, and waits until its salvaged log is served."""
+    consent.elect_uncleanly(node, "t")
+    Client(machines).list_offset(PARTITION, LATEST)
+
+
 def committed(node) -> str:
     found = rdkafka.read_all(node.bootstrap, "t", isolation_level="read_committed")
     return " ".join(message.value().decode().strip() for message in found if message.value().strip())
 
 
-def test_keeps_outcomes_when_a_segment_is_lost_and_restored(tmp_path):
+def test_keeps_outcomes_when_a_lost_segment_is_given_up(tmp_path):
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1])
         machines.terminate(node := machines.nodes[1])
-        file = node.segments("t")[1]
-        backup = file.read_bytes()
-        file.unlink()
+        node.segments("t")[1].unlink()
         machines.boot()
+        give_up(machines, node)
         assert committed(node) == REST
-        machines.terminate(node)
-        file.write_bytes(backup)
-        machines.boot()
-        assert committed(node) == ALL
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("restored", "expected"), [(1, "b0 a1 b2"), (2, "b0 c0 a1 b2")], ids=["first", "second"])
-def test_hides_aborted_records_when_half_a_hole_is_restored(tmp_path, restored, expected):
+def test_hides_aborted_records_when_half_a_gap_is_restored(tmp_path, restored, expected):
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1], ["a0 b0", "a- b+ b1", "b- c0 c+", "a1 a+ b2 b+"])
         machines.terminate(node := machines.nodes[1])
@@ -71,16 +74,16 @@ def test_hides_aborted_records_when_half_a_hole_is_restored(tmp_path, restored, 
         for file in files[1:3]:
             file.unlink()
         machines.boot()
-        assert committed(node) == "b0 a1 b2"
         machines.terminate(node)
         files[restored].write_bytes(backup)
         machines.boot()
+        give_up(machines, node)
         assert committed(node) == expected
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_store", [True, False], ids=["known", "unknown"])
-def test_new_replica_agrees_when_the_leader_has_a_hole(tmp_path, has_store):
+def test_new_replica_agrees_when_the_leader_has_a_gap(tmp_path, has_store):
     with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
         (old, new), expected = machines.brokers, REST if has_store else "a1 c1 f1"
         write(machines, [2])
@@ -89,6 +92,7 @@ def test_new_replica_agrees_when_the_leader_has_a_hole(tmp_path, has_store):
         if not has_store:
             shutil.rmtree(old.data / STORE)
         machines.boot()
+        give_up(machines, old)
         assert committed(old) == expected
         machines.kill(old)
         machines.boot()
@@ -103,7 +107,7 @@ def test_new_replica_agrees_when_the_leader_has_a_hole(tmp_path, has_store):
 
 
 @pytest.mark.long
-def test_drops_substitutes_when_the_leader_is_complete(tmp_path):
+def test_keeps_outcomes_when_a_follower_is_refilled(tmp_path):
     with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
         (leader, follower), client = machines.brokers, write(machines, [2, 3])
         machines.terminate(follower)
@@ -111,7 +115,7 @@ def test_drops_substitutes_when_the_leader_is_complete(tmp_path):
         machines.boot()
         machines.until_logged(follower, "has fetched its lost records")
         checks.until_in_sync(machines, client, {"t"})
-        machines.until("the end of the kept segments", lambda: not list(follower.data.glob("*-stray")))
+        machines.until("the deletion of the old log", lambda: not list(follower.data.glob("*-stray")))
         machines.terminate(leader)
         assert committed(follower) == ALL
 
@@ -124,7 +128,7 @@ def test_keeps_outcomes_when_a_commit_marker_is_cut(tmp_path):
         # The last byte of the producer id in "b+".
         spot = rot.spots(node.segments("t")[1])[2]
         rot.flip(spot.file, spot.position + 50)
-        assert node.storage("check", "--cut", "--yes", str(node.data)).returncode == 0
+        consent.salvage(node)
         machines.boot()
         assert committed(node) == ALL
         machines.terminate(node)
@@ -134,19 +138,20 @@ def test_keeps_outcomes_when_a_commit_marker_is_cut(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.root("strace kills the broker")
-def test_keeps_outcomes_when_killed_after_a_substitute(tmp_path):
-    """The transaction of `c` outlasts both holes. The second hole has no substitute yet at the kill."""
+@pytest.mark.root("strace kills the tool")
+def test_keeps_outcomes_when_a_salvage_is_killed(tmp_path):
+    """The transaction of `c` outlasts both gaps. The second gap is not filled yet at the kill."""
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
         client = write(machines, [1], ["a0 c0", "a- d0 d+", "b0", "b+", "a1 a+"])
         machines.terminate(node := machines.nodes[1])
         for file in node.segments("t")[1::2]:
             file.unlink()
-        node.prefix = ("strace", "-f", f"--trace-path={node.data / 't-0'}", "--inject=fsync,fdatasync:signal=KILL")
-        assert node.spawn().wait(PATIENCE) == -signal.SIGKILL
+        strace = ("strace", "-f", f"--trace-path={node.data / 't-0'}", "--inject=fsync,fdatasync:signal=KILL")
+        command = [*strace, *node.binary, "storage", "salvage", "--yes", node.data]
+        assert subprocess.run(command, capture_output=True, timeout=PATIENCE).returncode == -signal.SIGKILL
         assert len(node.segments("t")) == 4
-        node.prefix = ()
         machines.boot()
+        give_up(machines, node)
         client.insist(PARTITION, *markers.marker("t", ord("c"), True))
         client.produce(PARTITION, build_batch([b" "]))
         assert committed(node) == "c0 b0 a1"
@@ -154,11 +159,12 @@ def test_keeps_outcomes_when_killed_after_a_substitute(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.heavy
-def test_java_gets_outcomes_when_kafka_serves_substitutes(tmp_path, tools):
+def test_java_gets_outcomes_when_kafka_serves_a_salvaged_log(tmp_path, tools):
     with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1])
         machines.terminate(node := machines.nodes[1])
         node.segments("t")[1].unlink()
+        consent.salvage(node)
         # Three records are blank.
         count = len(REST.split()) + 3
         source = f"--bootstrap-server {node.bootstrap} --topic t --partition 0 --offset earliest"
@@ -202,7 +208,17 @@ def test_writes_no_marker_when_compaction_left_the_gaps(tmp_path, holder):
                 shutil.rmtree(node.data / STORE)
             machines.boot()
             assert committed(node) == "a0 a1 a2 a3"
-            assert not rot.lines(node, "gets new markers")
+            assert not rot.lines(node, "has lost records")
+
+
+def vouch_for_gaps(machines, node) -> None:
+    """Checks that the log stays closed. Then declares that compaction has left its gaps, as the manual says."""
+    files = {file: file.read_bytes() for file in node.segments("t")}
+    machines.boot()
+    machines.until_logged(node, "t-0 has lost records", "stays closed")
+    machines.terminate(node)
+    assert {file: file.read_bytes() for file in node.segments("t")} == files
+    (node.data / "cleaner-offset-checkpoint").write_text(f"0\n1\nt 0 {int(max(files).stem)}\n")
 
 
 @pytest.mark.long
@@ -212,6 +228,7 @@ def test_writes_no_marker_when_the_cleaners_offset_is_old(tmp_path):
         machines.kill(node)
         shutil.rmtree(node.data / STORE)
         (node.data / "cleaner-offset-checkpoint").write_text("0\n1\nt 0 1\n")
+        vouch_for_gaps(machines, node)
         machines.boot()
         assert committed(node) == "a0 a1 a2 a3"
 
@@ -226,7 +243,7 @@ def test_writes_no_marker_when_kafka_died_in_a_compaction(tmp_path):
         # Kafka writes these offsets only after the compaction, and once a minute.
         for name in ("cleaner", "recovery-point"):
             (node.data / f"{name}-offset-checkpoint").write_text("0\n0\n")
-        node.become("ottla")
+        vouch_for_gaps(machines, node.become("ottla"))
         for _ in range(2):
             machines.boot()
             assert committed(node) == "a0 a1 a2 a3"
@@ -242,7 +259,8 @@ def test_keeps_the_log_when_a_file_returns_after_compaction(tmp_path):
         backup = file.read_bytes()
         file.unlink()
         machines.boot()
-        # This joins the substitute to the segment before the hole.
+        give_up(machines, node)
+        # This joins the empty batch to the segment before the gap.
         compact(machines, node)
         machines.terminate(node)
         file.write_bytes(backup)

@@ -19,16 +19,6 @@ def replicas_with_lost_records(port: int) -> float | None:
     return metric(port, "ottla_replicas_with_lost_records")
 
 
-def test_follower_fills_hole_when_segment_was_removed(new_machines):
-    machines = new_machines("3")
-    follower, numbers = machines.nodes[1], Numbers(machines, [2, 1, 3], FIVE_PER_SEGMENT)
-    numbers.write(28)
-    machines.terminate(follower)
-    DAMAGES["removed middle segment"](follower.segments(TOPIC))
-    machines.boot()
-    numbers.assert_everywhere(28)
-
-
 @pytest.mark.parametrize("damage", DAMAGES)
 def test_keeps_records_when_last_leader_was_damaged(new_machines, damage):
     """The damaged broker stops last and starts first. The controller is a node of its own."""

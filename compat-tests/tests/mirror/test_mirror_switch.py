@@ -11,6 +11,7 @@ import pytest
 from harness import settings, tiering
 from harness.checks import metrics
 from harness.clients import rdkafka
+from harness.disks import consent
 from harness.mirroring import (
     ERROR,
     NEEDS_ATTENTION,
@@ -210,8 +211,11 @@ def test_writes_the_markers_again_when_the_log_loses_them(pair, lost):
     os.truncate(segment, segment.stat().st_size - lost * MARKER_BYTES)
 
     # The second start must find the markers, and must keep the producer's batch.
-    for _ in ("write", "retry"):
-        tiering.until_served(destination.start(), "orders")
+    for attempt in ("write", "retry"):
+        destination.start()
+        if attempt == "write":
+            consent.elect_uncleanly(destination, "orders")
+        tiering.until_served(destination, "orders")
         assert write(destination, "orders", **header) == (0, 10)
         assert [value for _, value in tiering.consume(destination, "orders")] == [b"old", b"new"]
         destination.kill()
@@ -230,8 +234,11 @@ def test_writes_the_markers_again_when_no_producer_was_left(pair, deleted):
     [segment] = destination.segments("orders")
     os.truncate(segment, segment.stat().st_size - 2 * MARKER_BYTES)
 
-    for _ in ("write", "retry"):
-        tiering.until_served(destination.start(), "orders")
+    for attempt in ("write", "retry"):
+        destination.start()
+        if attempt == "write":
+            consent.elect_uncleanly(destination, "orders")
+        tiering.until_served(destination, "orders")
         assert write(destination, "orders", **header) == (0, 4)
         destination.kill()
 

@@ -8,6 +8,7 @@ import pytest
 from harness import owners, restores, settings, tiering
 from harness.clients import rdkafka
 from harness.clients.registry import ADDRESS, TOPIC, Answer, Api, address, enable, record, stored, switch_off, switch_on
+from harness.disks import consent
 from harness.disks.machines import QUICK
 from harness.nodes import view
 from harness.stores import s3
@@ -131,11 +132,12 @@ def test_gives_no_id_twice_when_the_leader_has_lost_segments(new_broker):
     assert broker.terminate() == 0
     segments = broker.segments(TOPIC)
     lost = [path for path in segments if b":.team:R" in path.read_bytes() or b'"R1"' in path.read_bytes()]
-    assert lost and segments[0] not in lost and segments[-1] not in lost, "the hole is in the middle"
+    assert lost and segments[0] not in lost and segments[-1] not in lost, "the gap is in the middle"
     for path in lost:
         path.unlink()
 
-    assert "R1" not in Api(broker.start()).get("/subjects")
+    consent.elect_uncleanly(broker.start(), TOPIC)
+    assert "R1" not in Api(broker).get("/subjects")
     ids.add(broker, *CONTEXTS)
     assert import_error(broker, 2) == (422, 42205) and LOSS in broker.log
 

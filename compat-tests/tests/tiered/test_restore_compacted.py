@@ -9,7 +9,7 @@ from confluent_kafka import TopicPartition
 from harness import restores, tiering
 from harness.clients import rdkafka
 from harness.clients.applications import FileSource, WordCount
-from harness.disks import rot
+from harness.disks import consent, rot
 from harness.disks.client import error_in
 from harness.nodes import compaction, view
 from harness.nodes.broker import Broker
@@ -182,7 +182,8 @@ def test_keeps_the_copy_when_a_leader_has_lost_old_files(node, store):
         tiering.fill(node, topic, 1, key=b"key", size=1000)
         node.terminate()
     node.segments(topic)[1].unlink()
-    tiering.until_served(node.start(), topic)
+    consent.elect_uncleanly(node.start(), topic)
+    tiering.until_served(node, topic)
     until("a fourth copy", lambda: add(node, topic, 1, size=100) or 3 in series(store), 300)
     until("the deletion of the second copy", lambda: 1 not in series(store))
     assert 0 in series(store)

@@ -26,7 +26,7 @@ pub use configuration::{check_config, check_store, load_config, print_config, tr
 pub use remote::{RemoteArgs, RemoteCommand, TopicChoice};
 pub use security::check_security;
 pub use signals::stop;
-pub use storage::{CheckArgs, FormatArgs, Quorum, RestoreArgs, Storage, StorageCommand};
+pub use storage::{CheckArgs, FormatArgs, Quorum, RestoreArgs, SalvageArgs, Storage, StorageCommand};
 
 const ENVIRONMENT: &str = "\
 Environment:

@@ -54,6 +54,9 @@ fn run_command() -> ExitCode {
         Command::Storage(Storage::Check(args)) => {
             storage_tool::check::run(&args, Arc::new(SystemClock::new()))
         }
+        Command::Storage(Storage::Salvage(args)) => {
+            storage_tool::salvage::run(&args, Arc::new(SystemClock::new()))
+        }
         Command::Storage(Storage::Restore(args)) => {
             let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
             storage_tool::restore::run(&args, &environment, &clock, &mut StdRng::from_os_rng())

@@ -7,6 +7,7 @@ mod identity;
 mod info;
 pub(crate) mod joining;
 pub mod restore;
+pub mod salvage;
 pub(crate) mod scram;
 
 use std::path::Path;

@@ -26,7 +26,7 @@ use crate::{
 /// Version of the encoding.
 const VERSION: u8 = 3;
 /// Unused bytes after the version.
-const RESERVED: [u8; 4] = [0; 4];
+const RESERVED: [u8; 3] = [0; 3];
 /// Stored size of a sealed segment that compaction was about to replace. A start must verify its file.
 pub(crate) const UNVERIFIED: u64 = 0;
 
@@ -37,6 +37,8 @@ pub(crate) struct Checkpoint {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
     pub(crate) recovery_point: Offset,
+    /// True if the removal of files may not have been synced.
+    pub(crate) names_unsynced: bool,
     /// Offsets of the two producer snapshots.
     pub(crate) latest_snapshot: Option<Offset>,
     pub(crate) synced_snapshot: Option<Offset>,
@@ -78,6 +80,7 @@ impl Checkpoint {
             log_start: state.log_start,
             log_end: state.log_end,
             recovery_point: state.recovery_point,
+            names_unsynced: state.names_unsynced,
             latest_snapshot: snapshots.latest.as_ref().map(|(offset, _)| *offset),
             synced_snapshot: snapshots.synced.as_ref().map(|(offset, _)| *offset),
             quiet: snapshots.quiet,
@@ -97,10 +100,18 @@ impl Checkpoint {
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
     }
 
+    /// Drops all facts about producers and transactions, so that they are read from the batches.
+    pub(crate) fn forget_producers(&mut self) {
+        self.latest_snapshot = None;
+        self.synced_snapshot = None;
+        self.aborted_end = 0;
+    }
+
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(144 + self.epochs.len() * 12 + self.segments.len() * 40);
         out.push(VERSION);
         out.extend_from_slice(&RESERVED);
+        out.push(u8::from(self.names_unsynced));
         out.push(u8::from(self.quiet));
         out.extend_from_slice(self.topic_id.0.as_bytes());
         let snapshots = [self.latest_snapshot, self.synced_snapshot].map(|offset| offset.unwrap_or(-1));
@@ -131,6 +142,7 @@ impl Checkpoint {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
+        let names_unsynced = reader.u8()? == 1;
         let quiet = reader.u8()? == 1;
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
         let log_start = reader.i64()?;
@@ -161,6 +173,7 @@ impl Checkpoint {
             log_start,
             log_end,
             recovery_point,
+            names_unsynced,
             latest_snapshot,
             synced_snapshot,
             quiet,
@@ -396,6 +409,7 @@ mod tests {
             log_start: 3,
             log_end: 90,
             recovery_point: 80,
+            names_unsynced: true,
             latest_snapshot: Some(85),
             synced_snapshot: None,
             quiet: true,

@@ -1,4 +1,4 @@
-//! Puts a segment in the place of lost files (docs/adr/0069).
+//! Puts a segment in the place of lost files (docs/adr/0081).
 
 use std::{fs, sync::Arc};
 

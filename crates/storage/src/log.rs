@@ -71,6 +71,9 @@ impl Log {
         text::replace(&path, text::partition_metadata_text(topic_id).as_bytes(), true)?;
         let producers = self.reader.producers_at_start()?.unwrap_or_default();
         self.reader.set_topic_id(topic_id);
+        if self.is_closed() {
+            return Ok(());
+        }
         let start = LogStart::of(&self.reader.state.read(), producers);
         start.write(&self.reader)?;
         self.reader.shared.sync_store()?;
@@ -185,8 +188,12 @@ impl Log {
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
     pub fn close(mut self) -> Result<(), Fault> {
-        self.flush()?;
         let shared = Arc::clone(&self.reader.shared);
+        if self.is_closed() {
+            shared.unregister(&self.reader);
+            return Ok(());
+        }
+        self.flush()?;
         {
             let _checkpoint = shared.checkpointing.lock();
             // On a full disk, the old checkpoint is better than one without producers.

@@ -1,20 +1,19 @@
 //! Stores that a log has lost records, and finds logs whose directories are gone.
 //!
-//! A new checkpoint describes the damaged log as it is. So the loss has an entry of its own, which stays
-//! until the log's owner has the records again.
+//! A checkpoint describes a log as it is. So the loss has an entry of its own, which stays until the log's
+//! owner has the records again.
 
 use std::{collections::HashSet, ops::ControlFlow};
 
-use ottla_replica_core::{Holes, recovery::Loss};
+use ottla_replica_core::recovery::Loss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{
     checkpoint::Checkpoint,
-    codec::Reader,
     fault::Fault,
     log::Log,
     names,
-    reader::SharedDir,
+    reader::{LogReader, SharedDir},
     shared::Losses,
     start::Start,
     store::{Family, Store},
@@ -42,11 +41,38 @@ pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
 }
 
 fn decode(value: &[u8]) -> Option<(TopicId, Loss)> {
-    let mut reader = Reader(value);
-    let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
-    let synced = reader.i64()?;
-    let hole = reader.i64()?;
-    Some((topic_id, Loss { synced, hole: (hole >= 0).then_some(hole) }))
+    let (id, mut rest) = value.split_first_chunk()?;
+    // An entry of another version still shows that the log is broken.
+    let loss = Loss::read(&mut rest).flatten().unwrap_or(Loss::Salvaged { former_start: None, gap: 0 });
+    Some((TopicId(uuid::Uuid::from_bytes(*id)), loss))
+}
+
+impl SharedDir {
+    /// Returns the loss that an earlier run has stored for this log.
+    pub(crate) fn stored_loss(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Loss> {
+        let is_meant = |id: TopicId| id == topic_id || id.is_zero() || topic_id.is_zero();
+        self.losses.get(partition).filter(|(id, _)| is_meant(*id)).map(|(_, loss)| *loss)
+    }
+
+    /// Stores a loss and syncs it, because a start must not take a broken log for a whole one. The end of a
+    /// loss only waits for the next [`sync_store`](Self::sync_store).
+    pub(crate) fn store_loss(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        loss: Option<Loss>,
+    ) -> Result<(), Fault> {
+        let key = names::loss_key(partition);
+        let mut changes = self.store.changes();
+        if loss.is_none() {
+            changes.delete(Family::Index, &key);
+            return self.commit_to_sync(changes);
+        }
+        let mut value = topic_id.0.as_bytes().to_vec();
+        Loss::write(loss, &mut value);
+        changes.put(Family::Index, &key, &value);
+        changes.commit_synced()
+    }
 }
 
 impl Log {
@@ -56,84 +82,32 @@ impl Log {
         self.loss.as_deref().copied()
     }
 
-    /// Stores a loss, or that it is over. Changes of a hole are synced: a start must neither miss a hole, nor
-    /// take new records for old ones behind it.
+    /// True if this empty log only stands in for files that contradict their checkpoint. It must get no
+    /// records before [`set_aside`](Self::set_aside).
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.reader.state.read().closed.is_some()
+    }
+
+    /// Stores a loss, or that it is over. The latter survives a power cut only after
+    /// [`LogDir::sync_store`](crate::LogDir::sync_store).
     ///
     /// # Errors
     /// [`Fault`] if the store fails.
     pub fn set_loss(&mut self, loss: Option<Loss>) -> Result<(), Fault> {
-        if loss == self.loss() {
-            return Ok(());
+        if loss != self.loss() {
+            self.reader.shared.store_loss(self.partition(), self.topic_id(), loss)?;
+            self.loss = loss.map(Box::new);
         }
-        let key = names::loss_key(self.partition());
-        let mut changes = self.reader.shared.store.changes();
-        match loss {
-            Some(Loss { synced, hole }) => {
-                let id = self.topic_id().0.into_bytes();
-                let value = [&id[..], &synced.to_le_bytes(), &hole.unwrap_or(-1).to_le_bytes()].concat();
-                changes.put(Family::Index, &key, &value);
-            }
-            None => changes.delete(Family::Index, &key),
-        }
-        let hole = |loss: Option<Loss>| loss.and_then(|loss| loss.hole);
-        if hole(loss) == hole(self.loss()) {
-            self.reader.shared.commit_to_sync(changes)?
-        } else {
-            changes.commit_synced()?
-        }
-        self.loss = loss.map(Box::new);
         Ok(())
     }
+}
 
-    /// Reads the holes of elected logs (docs/adr/0069). The list is empty if none is stored for this topic.
-    ///
-    /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn holes(&self) -> Result<Holes, Fault> {
-        let key = names::holes_key(self.partition());
-        let value = self.reader.shared.store.get(Family::Index, &key)?.unwrap_or_default();
-        Ok(value.strip_prefix(self.topic_id().0.as_bytes()).and_then(Holes::decode).unwrap_or_default())
-    }
-
-    /// Stores the holes of elected logs, if they have changed. Syncs the store if `syncs` is set.
-    ///
-    /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn set_holes(&self, holes: &Holes, syncs: bool) -> Result<(), Fault> {
-        if self.holes()? == *holes {
-            return Ok(());
-        }
-        let value = [&self.topic_id().0.as_bytes()[..], &holes.encode()].concat();
-        let mut changes = self.reader.shared.store.changes();
-        changes.put(Family::Index, &names::holes_key(self.partition()), &value);
-        if syncs { changes.commit_synced() } else { changes.commit() }
-    }
-
-    /// Combines the loss that this start has found with a stored one, and reports the result.
-    pub(crate) fn note_loss(&mut self, found: Option<Loss>) -> Result<(), Fault> {
-        let stored = self.reader.shared.losses.get(self.partition());
-        let is_ours = |id: TopicId| id == self.topic_id() || id.is_zero() || self.topic_id().is_zero();
-        self.loss = stored.filter(|(id, _)| is_ours(*id)).map(|(_, loss)| Box::new(*loss));
-        let Some(loss) = Loss::merge(self.loss(), found, self.log_end()) else { return Ok(()) };
-        let partition = self.partition();
-        let path = self.reader.path();
-        let what = match (loss.hole, found) {
-            (_, None) => "an earlier start has found that, and they are not fetched yet".to_owned(),
-            (Some(hole), _) => format!("{} lacks offset {hole}, but has later ones", path.display()),
-            (None, _) => {
-                format!(
-                    "{} ends at offset {}, but had {} on disk",
-                    path.display(),
-                    self.log_end(),
-                    loss.synced
-                )
-            }
-        };
-        tracing::error!(
-            "{partition} has lost records: {what}. The replica fetches them from another one if it can. Check the disk"
-        );
-        // The owner must know of the loss, even if a full disk cannot store it.
-        self.set_loss(Some(loss)).inspect_err(|_| self.loss = Some(Box::new(loss)))
+impl LogReader {
+    /// Describes the records that are missing from a closed log. `None` if the log is open.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        self.state.read().closed.as_ref().map(|closed| closed.problem.clone())
     }
 }
 
@@ -152,7 +126,8 @@ pub(crate) fn missing(
         if let Some(name) = names::parse_key(key).filter(is_gone)
             && let Some(checkpoint) = Checkpoint::from_bytes(value)
         {
-            let earlier = shared.losses.get(&name).map_or(0, |(_, loss)| loss.synced);
+            // A log that was being refilled has had records, whatever its checkpoint says.
+            let earlier = Offset::from(shared.losses.contains_key(&name));
             missing.push((name, checkpoint.topic_id, checkpoint.recovery_point.max(earlier)));
         }
         ControlFlow::Continue(())

@@ -138,11 +138,6 @@ pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'x', partition, &[])
 }
 
-/// Key of the holes with which a log or the logs of its leaders were elected.
-pub(crate) fn holes_key(partition: &TopicPartition) -> Vec<u8> {
-    key(b'g', partition, &[])
-}
-
 /// Returns the partition in the key of a checkpoint or a loss.
 pub(crate) fn parse_key(key: &[u8]) -> Option<TopicPartition> {
     parse_partition(std::str::from_utf8(key.get(3..)?).ok()?)

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader};
-use ottla_replica_core::ProducerTable;
 use ottla_types::Offset;
 
 use crate::{
@@ -13,7 +12,6 @@ use crate::{
     load::PartitionLoader,
     log::Log,
     reader::LogReader,
-    restored::Restored,
     scan::{HEADERS, Scanner},
     state::Snapshots,
     verify::SKIP_ALL,
@@ -34,22 +32,16 @@ pub(crate) struct Findings {
     pub(crate) quiet_from: Offset,
     /// True if a damaged batch was kept.
     pub(crate) has_damage: bool,
-    pub(crate) restored: Restored,
-    /// True if a start was killed between its substitutes and its checkpoint. The stored outcomes still hold.
-    pub(crate) has_substitutes: bool,
-    /// The lost offsets before the log end.
-    pub(crate) holes: Vec<Range<Offset>>,
 }
 
-/// Replaces lost markers. Then passes the snapshot to the owner, and the batches that came after it.
+/// Passes the snapshot to the owner, and the batches that came after it.
 pub(crate) fn restore(
-    log: &mut Log,
+    log: &Log,
     known: Option<&Checkpoint>,
     findings: &Findings,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), Fault> {
-    let Findings { mut quiet_from, has_damage, ref restored, has_substitutes, ref holes } = *findings;
-    let has_restored = restored.has_files();
+    let Findings { quiet_from, has_damage } = *findings;
     let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
@@ -57,20 +49,6 @@ pub(crate) fn restore(
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
         None => Snapshots::default(),
     };
-    if log.replace_lost_markers(if has_restored { None } else { known }, holes, restored)?
-        || has_restored
-        || has_substitutes
-    {
-        quiet_from = log_end;
-        // The log now tells all outcomes, as its copies will. But only a snapshot knows a damaged marker.
-        if has_restored || reader.damage().is_empty() {
-            snapshots = Snapshots::default();
-            reader.state.write().aborted_end = 0;
-        }
-    }
-    if !holes.is_empty() {
-        forget_lost(&mut snapshots, holes);
-    }
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
         // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at
         // the log start can have open transactions. As in Kafka, a start forgets them, unless their
@@ -95,18 +73,6 @@ pub(crate) fn restore(
     snapshots.quiet = !seen;
     reader.state.write().snapshots = snapshots;
     Ok(())
-}
-
-/// Removes lost batches from the snapshots. The checkpoint that hides the holes from later starts also stores
-/// these snapshots.
-fn forget_lost(snapshots: &mut Snapshots, holes: &[Range<Offset>]) {
-    for (_, bytes) in snapshots.latest.iter_mut().chain(&mut snapshots.synced) {
-        if let Ok(mut table) = ProducerTable::from_snapshot(bytes) {
-            table.forget_lost(holes);
-            *bytes = table.snapshot();
-        }
-    }
-    snapshots.version = 1;
 }
 
 /// Returns the checkpoint's snapshots that cover no batch after `valid_to`. After that offset, the log may

@@ -1,4 +1,6 @@
 //! Rebuilds the list of a log's segments from its files and its last checkpoint.
+//!
+//! No file is cut or removed here, because the log may turn out to be one that must stay closed.
 
 use std::{
     fs,
@@ -7,12 +9,13 @@ use std::{
     sync::Arc,
 };
 
-use ottla_replica_core::recovery::{self, Expected, Judgement, Loss, judge};
+use ottla_replica_core::recovery::{self, Expected, Judgement, judge};
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
     checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
+    cleanup::Cleanup,
     config::LogConfig,
     epochs,
     fault::Fault,
@@ -21,16 +24,15 @@ use crate::{
     index::{self, Index},
     leftovers::Listing,
     load::LoadReport,
-    markers, names,
+    names,
     producers::Findings,
     reader::SharedDir,
     recent::Recent,
-    restored,
     scan::{At, HEADERS, Scanner, WHOLE},
     start::Start,
     state::{NONE, Segment, State, Stored},
     store::Family,
-    text, witness,
+    witness,
 };
 
 /// A log that is being rebuilt.
@@ -51,6 +53,8 @@ pub(crate) struct Rebuild<'a> {
     /// Base offset of the last verified batch of each epoch.
     pub(crate) last_of: Vec<(i32, Offset)>,
     pub(crate) findings: Findings,
+    /// Base offset of the first file that has other synced batches than the checkpoint describes.
+    pub(crate) foreign: Option<Offset>,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
     /// True if the files contradict the checkpoint.
@@ -90,100 +94,74 @@ impl<'a> Rebuild<'a> {
             epochs: Vec::new(),
             last_of: Vec::new(),
             findings: Findings::default(),
+            foreign: None,
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
             window: Vec::new(),
         }
     }
 
-    /// Verifies the files, and cuts or removes those behind the end of the log. Takes removed files out of
-    /// `listing`. Returns the loss if synced records are missing.
-    pub(crate) fn run(&mut self, listing: &mut Listing, expected: &Expected) -> Result<Option<Loss>, Fault> {
-        let has_known_files = self.has_known_files(listing);
-        let found = self.verify(listing)?;
-        let Judgement { keep, loss } = judge(expected, &found);
+    /// Verifies the files. Takes those that are not part of the log out of `listing`, and adds the changes
+    /// that the files need to `cleanup`.
+    pub(crate) fn run(
+        &mut self,
+        listing: &mut Listing,
+        expected: &Expected,
+        cleanup: &mut Cleanup,
+    ) -> Result<Judgement, Fault> {
+        let found = self.verify(listing, cleanup)?;
+        let judgement = judge(expected, &found);
+        // A crash rarely loses the oldest file and keeps later ones, and a clean stop loses none.
+        let is_first_gone =
+            judgement.keep == 0 && found.first().is_some_and(|first| first.base > expected.start);
+        let keeps_files =
+            (is_first_gone || self.shared.start == Start::Clean) && &*self.partition.topic != METADATA_TOPIC;
         // Newest first: after a crash, the remaining files still show the same damage.
-        for (base, size) in listing.segments.drain(keep..).rev() {
-            self.remove(base, "it lies behind the log end")?;
+        for (base, size) in listing.segments.drain(judgement.keep..).rev() {
+            match keeps_files && size > 0 {
+                true => cleanup.strays.push(base),
+                false => cleanup.removed.push((base, "it lies behind the log end")),
+            }
             self.report.truncated_bytes += size;
         }
         for (segment, (base, size)) in self.segments.iter().zip(&mut listing.segments) {
             if segment.size < *size {
-                let path = self.path(*base);
-                let cut = *size - segment.size;
-                tracing::warn!(path = %path.display(), position = segment.size, bytes = cut, "removed a damaged end");
-                let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
-                file.set_len(segment.size).map_err(Fault::io("truncate", &path))?;
-                self.report.truncated_bytes += cut;
+                cleanup.cut.push((*base, segment.size..*size));
+                self.report.truncated_bytes += *size - segment.size;
                 *size = segment.size;
             }
         }
-        if keep < found.len() {
+        if judgement.keep < found.len() {
             // Another segment is the active one now.
             let report = self.report;
-            let replaced = std::mem::take(&mut self.findings.restored.replaced);
             *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
-            self.findings.restored.replaced = replaced;
-            self.verify(listing)?;
+            self.verify(listing, cleanup)?;
             self.report = LoadReport { recovered: 1, ..report };
             self.stale = true;
         }
-        self.findings.holes = recovery::holes(expected, &found[..keep]);
-        let may_be_compacted =
-            listing.newest_kafka_index.is_some() || self.shared.texts.cleaned.contains_key(self.partition);
-        if self.checkpoint.is_none() && may_be_compacted {
-            // A cleaner notes its offset only later. An abort in its gap would destroy committed records.
-            self.findings.holes.retain(|hole| hole.end <= expected.synced);
-        }
-        self.findings.restored.may_be_compacted = may_be_compacted;
-        self.findings.restored.has_known_files = has_known_files;
-        Ok(loss)
+        Ok(judgement)
     }
 
-    /// True if there is a checkpoint, and none of its synced segments is missing or shorter.
-    fn has_known_files(&self, listing: &Listing) -> bool {
-        let Some(checkpoint) = self.checkpoint else { return false };
-        let size_of = |base| {
-            let place = listing.segments.binary_search_by_key(&base, |&(base, _)| base);
-            place.map_or(0, |place| listing.segments[place].1)
-        };
-        let mut synced = checkpoint.segments.iter().filter(|known| known.base < checkpoint.recovery_point);
-        synced.all(|known| known.size <= size_of(known.base))
-    }
-
-    /// Adds the segments, oldest first. Removes files that were deleted before, and takes them out of
-    /// `listing`.
-    fn verify(&mut self, listing: &mut Listing) -> Result<Vec<recovery::Segment>, Fault> {
-        // Segments before the checkpoint's first one were deleted. A power cut has restored their files.
-        let first = self.checkpoint.map_or(Offset::MIN, |checkpoint| checkpoint.segments[0].base);
+    /// Adds the segments, oldest first. Takes files that compaction has replaced out of `listing`.
+    fn verify(
+        &mut self,
+        listing: &mut Listing,
+        cleanup: &mut Cleanup,
+    ) -> Result<Vec<recovery::Segment>, Fault> {
         let files = std::mem::take(&mut listing.segments);
         let mut found = Vec::new();
         for (place, &(base, size)) in files.iter().enumerate() {
-            let next_base = files.get(place + 1).map(|&(base, _)| base);
-            if base < first {
-                self.remove(base, "it lies before the log start")?;
-            } else if self.is_replaced(base) {
-                self.remove(base, "compaction has replaced it")?;
-                // The next checkpoint forgets the replacement, so the file must not come back again.
-                text::sync_path(self.dir)?;
-            } else if self.has_replaced_substitutes(base, next_base)? {
-                let path = self.path(base);
-                self.findings.restored.replaced.add(base, &path)?;
-                self.stale = true;
-            } else {
-                // Only a checkpoint tells a restored file from the remains of a truncation. Nobody restores
-                // single files of the metadata log.
-                let is_metadata = &*self.partition.topic == METADATA_TOPIC;
-                let may_meet_restored = (self.checkpoint.is_none() && !is_metadata)
-                    || self.is_restored(base, size)
-                    || self.findings.restored.ends_at(self.log_end);
-                let segment = self.add_segment(base, size, next_base)?;
-                if may_meet_restored {
-                    self.refuse_overlap(&found, &segment)?;
-                }
-                found.push(segment);
-                listing.segments.push((base, size));
+            if self.is_replaced(base) {
+                cleanup.removed.push((base, "compaction has replaced it"));
+                continue;
             }
+            let segment = self.add_segment(base, size, files.get(place + 1).map(|&(next, _)| next))?;
+            // Raft repairs the metadata log.
+            if &*self.partition.topic != METADATA_TOPIC {
+                self.refuse_overlap(&found, &segment)?;
+            }
+            found.push(segment);
+            listing.segments.push((base, size));
         }
         Ok(found)
     }
@@ -218,26 +196,17 @@ impl<'a> Rebuild<'a> {
         base < self.log_end && sealed.is_some_and(|(_, sealed)| sealed.iter().any(is_marked))
     }
 
-    /// True if a file consists of substitutes, and follows a restored file. Even without an overlap, they
-    /// could end a transaction that begins in that file.
-    fn has_replaced_substitutes(&self, base: Offset, next_base: Option<Offset>) -> Result<bool, Fault> {
-        if base < self.log_end {
-            return markers::has_only_substitutes(&self.path(base));
-        }
-        let follows = next_base.is_some() && self.findings.restored.ends_at(self.log_end);
-        Ok(follows && matches!(markers::has_only_substitutes(&self.path(base)), Ok(true)))
-    }
-
-    /// True if a file has batches before the recovery point that the checkpoint does not know.
-    fn is_restored(&self, base: Offset, size: u64) -> bool {
+    /// True if a segment has other synced batches than the checkpoint describes, as a file from a backup may.
+    fn is_foreign(&self, segment: &Segment) -> bool {
         let Some(checkpoint) = self.checkpoint else { return false };
-        let has_grown = |(place, _): (usize, Offset)| {
-            let known = checkpoint.segments[place];
-            // An emptied file has the same stored size as one in a compaction, but no timestamp.
-            let was_compacted = known.size == UNVERIFIED && known.max_timestamp != NONE;
-            place + 1 < checkpoint.segments.len() && known.size < size && !was_compacted
+        let differs = |(place, end): (usize, Offset)| {
+            let size = checkpoint.segments[place].size;
+            let is_final = place + 1 < checkpoint.segments.len() && end <= checkpoint.recovery_point;
+            is_final && size != UNVERIFIED && size != segment.size
         };
-        base < checkpoint.recovery_point && self.known(base).is_none_or(has_grown)
+        segment.size > 0
+            && segment.base < checkpoint.recovery_point
+            && self.known(segment.base).is_none_or(differs)
     }
 
     /// Adds one segment with its valid batches.
@@ -266,32 +235,12 @@ impl<'a> Rebuild<'a> {
                 None => self.index = index,
             }
         }
-        if self.is_restored(base, size) {
-            self.note_restored(base, size)?;
-        }
+        self.foreign = self.foreign.or(self.is_foreign(&segment).then_some(base));
         let empty = segment.size == 0;
         let torn = segment.size < size;
         self.segments.push(segment);
-        // A restored file may fill only a part of the known gap. The rest is then a hole again.
-        let is_filled = next_base.zip(self.known(base)).is_some_and(|(next, (_, end))| next < end);
-        let known_end = if torn || is_filled { None } else { self.known_end(base, size) };
+        let known_end = if torn { None } else { self.known_end(base, size) };
         Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
-    }
-
-    /// Notes the batches that the checkpoint does not know in the file that was just verified.
-    fn note_restored(&mut self, base: Offset, size: u64) -> Result<(), Fault> {
-        let path = self.path(base);
-        if matches!(markers::has_only_substitutes(&path), Ok(true)) {
-            self.findings.has_substitutes = true;
-            return Ok(());
-        }
-        let known = self.checkpoint.zip(self.known(base));
-        let start = match known.map_or(0, |(checkpoint, (place, _))| checkpoint.segments[place].size) {
-            0 => base,
-            known_size => restored::offset_at(&path, known_size, size)?.unwrap_or(base),
-        };
-        self.findings.restored.offsets.push(start..self.log_end);
-        Ok(())
     }
 
     /// Returns the offset at which the checkpoint expects the next file, if it knows this file as it is.
@@ -341,9 +290,7 @@ impl<'a> Rebuild<'a> {
         if !active && record.size == UNVERIFIED && size > 0 {
             return Ok(whole_segment);
         }
-        // A lost file may be back. The checkpoint counts its offsets as a gap at the end of this segment.
-        let ends_earlier = next_base.is_some_and(|next| next < end);
-        if size < record.size || (!active && (size > record.size || ends_earlier)) {
+        if size < record.size || (!active && size > record.size) {
             self.trusts_checkpoint = false;
             self.stale = true;
             return Ok(whole_segment);
@@ -530,12 +477,6 @@ impl<'a> Rebuild<'a> {
 
     fn path(&self, base: Offset) -> PathBuf {
         self.dir.join(names::segment(base))
-    }
-
-    fn remove(&self, base: Offset, why: &str) -> Result<(), Fault> {
-        let path = self.path(base);
-        tracing::warn!(path = %path.display(), "removing a segment: {why}");
-        fs::remove_file(&path).map_err(Fault::io("remove", &path))
     }
 
     /// Returns the rebuilt state. The caller still has to restore log start and epochs.

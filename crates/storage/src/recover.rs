@@ -1,9 +1,8 @@
-//! Opens logs: trusts the last checkpoint as far as it is valid, and verifies the rest.
+//! Opens logs. A log whose files contradict its checkpoint stays closed and unchanged (docs/adr/0081).
 
 use std::{
     fs,
     num::NonZero,
-    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -11,26 +10,23 @@ use std::{
     thread,
 };
 
-use ottla_replica_core::recovery::{Expected, Gaps};
-use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
+use ottla_replica_core::recovery::Loss;
+use ottla_types::{METADATA_TOPIC, Offset, TopicId};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
     checkpoint::{self, Checkpoint},
-    epochs,
+    examine::{Examined, Place, examine, mend_topic_id, stored_checkpoint},
     fault::Fault,
-    leftovers::{self, Listing},
+    leftovers,
     load::{LoadReport, Loader, PartitionLoader},
     log::Log,
-    log_start::{LogStart, Remote, read_kafka_snapshot},
+    log_start::LogStart,
     names,
     parallel::in_parallel,
     producers,
     reader::SharedDir,
-    rebuild::Rebuild,
-    start::Start,
-    state::{Snapshots, State},
-    store::Family,
+    state::{Closed, State},
     text,
     write::PAGE,
 };
@@ -38,28 +34,6 @@ use crate::{
 /// Number of logs for which a start uses another thread. On a newly attached disk, each log waits for several
 /// reads.
 const LOGS_PER_THREAD: usize = 4;
-
-/// The directory of a log, as parsed from its name.
-#[derive(Clone, Debug)]
-pub(crate) struct Place {
-    pub(crate) partition: TopicPartition,
-    /// Name of the directory of a future log; see [`names::future`]. `None` if it has the partition's name.
-    pub(crate) future: Option<String>,
-}
-
-impl Place {
-    /// Returns the place of the partition's own log.
-    pub(crate) fn of(partition: &TopicPartition) -> Self {
-        Self { partition: partition.clone(), future: None }
-    }
-
-    pub(crate) fn path(&self, shared: &SharedDir) -> PathBuf {
-        match &self.future {
-            Some(future) => shared.path.join(future),
-            None => shared.path.join(self.partition.to_string()),
-        }
-    }
-}
 
 /// Opens all logs on `threads` threads. With 0, the number of threads follows the number of logs.
 pub(crate) fn load_all(
@@ -163,97 +137,114 @@ pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<
     Err(Fault::Damaged { path, what: what.into() })
 }
 
-/// Writes `partition.metadata` again if its `text` is a shortened or slightly changed one for the
-/// checkpoint's topic. Returns that topic's id then.
-fn mend_topic_id(dir: &Path, text: &str, checkpoint: Option<&Checkpoint>) -> Result<Option<TopicId>, Fault> {
-    let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
-    let path = dir.join(names::PARTITION_METADATA);
-    let expected = text::partition_metadata_text(id);
-    // Two random ids differ in almost all characters.
-    if text.is_empty() || expected.chars().zip(text.chars()).filter(|(a, b)| a != b).count() > 2 {
-        return Ok(None);
-    }
-    tracing::error!(
-        "{} is damaged. It is written again with the topic id {id}. Check the disk",
-        path.display()
-    );
-    text::replace(&path, expected.as_bytes(), true).or_else(Fault::unless_temporary)?;
-    Ok(Some(id))
-}
-
 /// Opens one log and passes it to `loader`.
 pub(crate) fn load_one(
     shared: &Arc<SharedDir>,
     place: &Place,
-    mut loader: Box<dyn PartitionLoader>,
-    mut topic_id: TopicId,
+    loader: Box<dyn PartitionLoader>,
+    topic_id: TopicId,
 ) -> Result<LoadReport, Fault> {
     let config = loader.config();
     let partition = &place.partition;
-    let dir = place.path(shared);
-    let mut listing = leftovers::list(&dir)?;
-    let stored = stored_checkpoint(shared, partition)?;
-    let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
-    if parsed.as_ref().is_some_and(|known| known.topic_id != topic_id) && !topic_id.is_zero() {
-        topic_id = mend_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
-            .unwrap_or(topic_id);
+    let (mut state, found) = examine(shared, place, topic_id, &config)?;
+    let stored = shared.stored_loss(partition, found.topic_id);
+    // Raft repairs the metadata log.
+    let new = if &*partition.topic == METADATA_TOPIC { None } else { found.loss(state.log_end) };
+    let loss = Loss::merge(stored, new, state.log_start);
+    if let Some(loss) = loss {
+        let problem = if new.is_some() {
+            found.problem()
+        } else {
+            "an earlier start has found them missing".to_owned()
+        };
+        report_loss(shared, place, loss, &problem);
+        if loss.is_closed() {
+            let closed = Some(Box::new(Closed { end: state.end_of_files(), problem }));
+            state = State { closed, ..State::empty(0, shared.clock.wall().0) };
+        }
     }
-    // A log without its topic id cannot use the checkpoint, but it must have the synced records.
-    let nameless = if topic_id.is_zero() { parsed.clone() } else { None };
-    let checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
-    let entry = LogStart::read(&shared.store, partition, topic_id)?;
-    let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
-    let expected = match &checkpoint {
-        Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
-        None => expected_by_texts(shared, partition, &dir, &listing, start, nameless.as_ref())?,
+    let mut log = Log::new(shared, partition, found.topic_id, state, place.future.clone(), config);
+    // The next start must judge a closed log as this one has. Without a checkpoint it needs a hint for that.
+    let is_stored =
+        if log.is_closed() { stored.is_some() || found.checkpoint.is_some() } else { loss == stored };
+    if !is_stored {
+        // The loss is stored first, because a new checkpoint hides it.
+        shared.store_loss(partition, found.topic_id, loss).or_else(Fault::unless_temporary)?;
+    }
+    log.loss = loss.map(Box::new);
+    if log.is_closed() {
+        loader.done(log);
+        return Ok(LoadReport { logs: 1, truncated_bytes: 0, ..found.report });
+    }
+    found.cleanup.apply(&log)?;
+    finish(log, &found, loader)?;
+    Ok(LoadReport { logs: 1, ..found.report })
+}
+
+fn report_loss(shared: &SharedDir, place: &Place, loss: Loss, problem: &str) {
+    let consequence = match loss {
+        Loss::Start { .. } => {
+            "The log now starts later. If its leader has the records, the replica copies the whole log again"
+        }
+        Loss::End | Loss::Salvaged { .. } => "The replica fetches them from another one if it can",
+        Loss::Closed { .. } => {
+            "The log stays closed and unchanged until another replica leads. If there is none, stop the broker and \
+             restore the files, or give up the records with an unclean election or `ottla storage salvage`"
+        }
     };
-    let mut rebuild = Rebuild::new(shared, partition, &dir, &config, checkpoint.as_ref());
-    let loss = rebuild.run(&mut listing, &expected)?;
-    let loss = if &*partition.topic == METADATA_TOPIC { None } else { loss };
-    let mut report = rebuild.report;
-    let findings = std::mem::take(&mut rebuild.findings);
-    let changed = report.recovered > 0;
-    let last_of = std::mem::take(&mut rebuild.last_of);
-    let stale = rebuild.stale || loss.is_some();
-    let mut state = rebuild.into_state(&listing);
-    let stale = checkpoint.as_ref().filter(|known| stale || state.log_end < known.log_end);
-    restore_log_start(shared, partition, &dir, start, &mut state)?;
-    let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
-    restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
-    let new_entry = restore_remote(shared, place, entry, checkpoint.is_some(), &mut state)?;
-    if stored.is_some() && checkpoint.is_none() {
+    let path = place.path(shared);
+    tracing::error!("{} has lost records: {problem} in {}. {consequence}", place.partition, path.display());
+}
+
+/// Restores the producers of a log whose files are in order, and passes the log to `loader`.
+pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLoader>) -> Result<(), Fault> {
+    let reader = log.reader();
+    let shared = &reader.shared;
+    let checkpoint = found.checkpoint.as_ref();
+    if found.has_invalid_checkpoint {
         // The checkpoint no longer matches the files. Delete it, or a start after a kill would use it.
-        shared.forget_checkpoint(partition)?;
+        shared.forget_checkpoint(log.partition())?;
     }
-    if listing.has_kafka_files && (checkpoint.is_none() || report.truncated_bytes > 0) {
-        leftovers::remove_all(leftovers::of_kafka(&dir, None, state.log_end)?)?;
+    if found.has_kafka_files && (checkpoint.is_none() || found.report.truncated_bytes > 0) {
+        leftovers::remove_all(leftovers::of_kafka(&reader.path(), None, log.log_end())?)?;
     }
-    state.snapshots = Snapshots::default();
-    let mut log = Log::new(shared, partition, topic_id, state, place.future.clone(), config);
-    // The loss is stored first, because a new checkpoint hides it.
-    log.note_loss(loss).or_else(Fault::unless_temporary)?;
-    if let Some(entry) = new_entry {
-        entry.write(&log.reader())?;
+    if let Some(entry) = &found.new_start {
+        entry.write(&reader)?;
         shared.sync_store()?;
     }
-    producers::restore(&mut log, checkpoint.as_ref(), &findings, &mut *loader)?;
-    findings.restored.replaced.remove(&log)?;
-    if let Some(stale) = stale {
+    if found.put_back_end > 0 {
+        keep_put_back(&log, found.put_back_end).or_else(Fault::unless_temporary)?;
+    }
+    producers::restore(&log, checkpoint, &found.findings, &mut *loader)?;
+    let was_closed = reader.state.write().closed.take().is_some();
+    if found.is_stale || was_closed {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.
         let _one_at_a_time = shared.checkpointing.lock();
-        // `leader-epoch-checkpoint` must not contain epochs of lost batches, in case the store is lost.
-        checkpoint::write_one(&log.reader(), false, log.log_end() < stale.recovery_point)?;
+        let is_shorter = checkpoint.is_some_and(|stale| log.log_end() < stale.recovery_point);
+        checkpoint::write_one(&reader, false, is_shorter || was_closed)?;
     }
-    if changed || checkpoint.is_none() || stale.is_some() {
-        log.reader().mark_dirty();
+    if found.report.recovered > 0 || checkpoint.is_none() || found.is_stale {
+        reader.mark_dirty();
     }
-    if !changed {
+    if found.report.recovered == 0 {
         prefetch_last_page(&log);
     }
-    report.logs = 1;
     loader.done(log);
-    Ok(report)
+    Ok(())
+}
+
+/// Links the segments that an operator has put back into a second directory. Retention may be about to delete
+/// them, and so does a follower whose leader no longer has them.
+fn keep_put_back(log: &Log, end: Offset) -> Result<(), Fault> {
+    let path = log.keep_segments(Offset::MIN..end)?;
+    tracing::warn!(
+        "{} has its records before offset {end} again. Retention or its leader may delete them, so {} also has \
+         these files. Delete that directory when you no longer need it",
+        log.partition(),
+        path.display()
+    );
+    Ok(())
 }
 
 /// Begins to read the page that the next append continues. Otherwise, on a newly attached disk, the first
@@ -269,192 +260,4 @@ fn prefetch_last_page(log: &Log) {
         // This is only a hint.
         let _ = fadvise(&file, size - 1, NonZero::new(1), Advice::WillNeed);
     }
-}
-
-/// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir
-/// since.
-fn stored_checkpoint(shared: &SharedDir, partition: &TopicPartition) -> Result<Option<Vec<u8>>, Fault> {
-    if shared.start.ours() {
-        shared.store.get(Family::Index, &names::checkpoint_key(partition))
-    } else {
-        Ok(None)
-    }
-}
-
-/// False if no part of a checkpoint is valid.
-fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
-    // Kafka's index file beside the active segment means that Kafka has written to the log since.
-    let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
-    checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
-}
-
-/// Returns the records that the files must have according to a checkpoint. `start` is the stored log start.
-fn expected_by(
-    checkpoint: &Checkpoint,
-    partition: &TopicPartition,
-    listing: &Listing,
-    start: Offset,
-) -> Expected {
-    // Raft finds holes itself, and a snapshot may replace the first segments.
-    let first = match &*partition.topic == METADATA_TOPIC {
-        true => listing.segments.first().map_or(0, |&(base, _)| base),
-        false => checkpoint.next_needed(0),
-    };
-    Expected { start: start.max(first), synced: checkpoint.recovery_point, gaps: Gaps::Known }
-}
-
-/// Returns the records that a log without a valid checkpoint must have, according to Kafka's text files.
-/// `nameless` is the checkpoint of a log that has lost its topic id.
-fn expected_by_texts(
-    shared: &SharedDir,
-    partition: &TopicPartition,
-    dir: &Path,
-    listing: &Listing,
-    start: Offset,
-    nameless: Option<&Checkpoint>,
-) -> Result<Expected, Fault> {
-    let texts = &shared.texts;
-    let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
-    // In a dir that Ottla has used last, the text may describe an earlier log of that name.
-    let by_others = if shared.start.ours() { None } else { flushed };
-    let synced = nameless.map(|known| known.recovery_point).or(by_others);
-    let first = listing.segments.first().map_or(0, |&(base, _)| base);
-    let (first, normal) = match (listing.newest_kafka_index, shared.start) {
-        _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
-        // Kafka's followers also copy the gaps of their leaders.
-        (Some(_), Start::Clean | Start::ForeignClean) => (first, Some(Offset::MAX)),
-        (Some(_), Start::Killed | Start::ForeignUnclean) => (first, flushed.max(cleaned)),
-        (None, _) => match nameless {
-            Some(known) => (known.next_needed(0).max(known.log_start), cleaned),
-            None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
-        },
-    };
-    let gaps = Gaps::NormalUpTo(normal.unwrap_or(0));
-    Ok(Expected { start: start.max(first), synced: synced.unwrap_or(0), gaps })
-}
-
-/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log
-/// without this file is younger than the first checkpoint, and begins at 0.
-fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
-    // The epochs of a tiered log begin before its first segment.
-    let first = listing.segments.first().map(|&(base, _)| base);
-    if first.is_some_and(|base| dir.join(names::kafka_snapshot(base)).exists()) {
-        return Ok(first);
-    }
-    if !listing.has_epochs {
-        return Ok(Some(0));
-    }
-    let epochs = text::read_optional(&dir.join(names::EPOCHS))?.and_then(|text| text::parse_epochs(&text));
-    Ok(epochs.and_then(|epochs| epochs.first().map(|&(_, start)| start)))
-}
-
-/// Returns the log start, which segments do not contain. It is 0 if it is unknown.
-fn stored_log_start(
-    shared: &SharedDir,
-    partition: &TopicPartition,
-    entry: Option<&LogStart>,
-    checkpoint: Option<&Checkpoint>,
-) -> Offset {
-    let stored = entry.map(|entry| entry.offset).or(checkpoint.map(|checkpoint| checkpoint.log_start));
-    let stored = if shared.start.ours() { stored } else { None };
-    stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
-}
-
-/// Restores the remote records of a log. Returns the entry that must replace the one
-/// in the store.
-fn restore_remote(
-    shared: &SharedDir,
-    place: &Place,
-    entry: Option<LogStart>,
-    has_checkpoint: bool,
-    state: &mut State,
-) -> Result<Option<LogStart>, Fault> {
-    let offset = state.log_start;
-    let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
-    if has_checkpoint || is_same && shared.start.ours() {
-        entry.unwrap_or_default().apply_remote(state);
-        return Ok(None);
-    }
-    // Kafka may have moved both starts since we wrote them, up or down.
-    let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
-    let ours = if shared.start.ours() { entry.as_ref() } else { None };
-    let start = ours.map(|entry| remote_before.map_or(entry.offset, Remote::start));
-    let start = start.or_else(|| shared.texts.log_starts.get(&place.partition).copied());
-    let mut new =
-        LogStart { offset, remote: Remote::of_texts(&place.partition, start, state), ..Default::default() };
-    new.apply_remote(state);
-    if new.remote.is_some() {
-        new.producers = read_kafka_snapshot(&place.path(shared), offset)?;
-    }
-    let is_outdated = entry.is_some() && !is_same && !shared.start.ours();
-    Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
-}
-
-/// Sets the log start, and empties a log that ends before it.
-fn restore_log_start(
-    shared: &SharedDir,
-    partition: &TopicPartition,
-    dir: &Path,
-    stored: Offset,
-    state: &mut State,
-) -> Result<(), Fault> {
-    let first = state.segments[0].base;
-    state.log_start = stored.max(first);
-    if state.log_start > state.log_end {
-        if state.size() > 0 {
-            tracing::warn!(
-                %partition, log_start = state.log_start, log_end = state.log_end,
-                "the log ends before its start offset: removing all segments"
-            );
-            for segment in &state.segments {
-                let path = dir.join(names::segment(segment.base));
-                fs::remove_file(&path).map_err(Fault::io("remove", &path))?;
-            }
-        }
-        *state = State::empty(state.log_start, shared.clock.wall().0);
-        // An empty file shows where the log begins, even if the store is lost.
-        let path = dir.join(names::segment(state.log_start));
-        fs::File::create(&path).map_err(Fault::io("create", &path))?;
-        // Without this file and the store, a start would expect the log to begin at 0.
-        text::replace(&dir.join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
-            .or_else(Fault::unless_temporary)?;
-    }
-    Ok(())
-}
-
-/// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches.
-fn restore_epochs(
-    shared: &SharedDir,
-    file: Option<&Path>,
-    checkpoint: Option<&Checkpoint>,
-    last_of: &[(LeaderEpoch, Offset)],
-    state: &mut State,
-) -> Result<(), Fault> {
-    let found = std::mem::take(&mut state.epochs);
-    let as_it_was = checkpoint.is_none_or(|known| state.log_end >= known.log_end);
-    let clean = shared.start == Start::Clean && as_it_was;
-    let known = match checkpoint {
-        Some(checkpoint) => checkpoint.epochs.clone(),
-        None => {
-            let text = file.map(text::read_optional).transpose()?.flatten();
-            text.and_then(|text| text::parse_epochs(&text)).unwrap_or_default()
-        }
-    };
-    state.epochs = known.clone();
-    if let Some(checkpoint) = checkpoint.filter(|known| known.recovery_point < known.log_end) {
-        // Later epochs come from the verified batches, which may differ from the checkpoint.
-        epochs::truncate_from_end(&mut state.epochs, checkpoint.recovery_point);
-    }
-    epochs::remove_contradicted(&mut state.epochs, last_of);
-    for (epoch, start) in found {
-        if state.epochs.last().is_none_or(|&(last, _)| epoch > last) {
-            epochs::assign(&mut state.epochs, epoch, start);
-        }
-    }
-    if !clean {
-        epochs::truncate_from_end(&mut state.epochs, state.log_end);
-    }
-    // After a kill, `leader-epoch-checkpoint` may be older than the checkpoint in the store.
-    state.epochs_changed = state.epochs != known || !clean && !known.is_empty();
-    Ok(())
 }

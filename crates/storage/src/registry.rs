@@ -8,7 +8,7 @@ use crate::{
     fault::Fault,
     names,
     reader::{LogReader, SharedDir},
-    shared::{CleanedFile, Line, Registered},
+    shared::{CleanedFile, Line, Registered, Texts},
     store::Family,
     text,
 };
@@ -16,6 +16,19 @@ use crate::{
 impl Line {
     fn of(reader: &LogReader) -> Self {
         let state = reader.state.read();
+        if state.closed.is_some() {
+            // Without a checkpoint, these offsets are the evidence on which the next start closes the log.
+            let Texts { recovery_points, log_starts, high_watermarks, cleaned } = &reader.shared.texts;
+            let [recovery_point, log_start, high_watermark, cleaned] =
+                [recovery_points, log_starts, high_watermarks, cleaned]
+                    .map(|of| of.get(reader.partition()).copied());
+            return Self {
+                recovery_point: recovery_point.unwrap_or(0),
+                log_start,
+                high_watermark: high_watermark.unwrap_or(-1),
+                cleaned: cleaned.unwrap_or(-1),
+            };
+        }
         Self {
             recovery_point: state.recovery_point,
             log_start: state

@@ -1,26 +1,21 @@
-//! Replaces damaged batches by copies from other replicas, or cuts them out.
+//! Replaces damaged batches by copies from other replicas.
 
 use std::{
     fs::File,
     io::{self, Seek},
-    ops::Range,
     os::unix::fs::FileExt,
-    sync::Arc,
 };
 
 use bytes::Bytes;
-use ottla_records::{Batch, BatchHeader, NO_SEQUENCE, write_empty};
 use ottla_replica_core::repair::Copied;
 use ottla_types::Offset;
 
 use crate::{
     block::{Block, Span, batches, is_sound},
-    fault::{Fault, ReadError},
+    fault::Fault,
     log::Log,
     reader::LogReader,
-    rewrite::SegmentRewrite,
     state::Damage,
-    transfers::Transfers,
     view::View,
 };
 
@@ -134,117 +129,5 @@ impl Log {
             reader.state.write().names_unsynced = true;
         }
         reader.sync_names()
-    }
-
-    /// Replaces ranges of one segment by batches without records. Their records are lost. `ranges` must be
-    /// all known damage of that segment, in order. Their markers get substitutes.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the disk has no room for a copy of the segment, or fails.
-    pub fn cut_out(&mut self, ranges: &[Damage]) -> Result<(), ReadError> {
-        let Some(base) = ranges.first().map(|damage| damage.segment) else { return Ok(()) };
-        self.restore_files()?;
-        if base == self.reader.sealed_end() {
-            self.roll()?;
-        }
-        let markers = self.markers_for(ranges)?;
-        let old = self.reader.sealed_segments(base + 1).split_off(self.reader.state.read().segment_of(base));
-        let end = old.first().map_or(base, |old| old.end());
-        let mut new = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;
-        let mut next = base.max(self.log_start());
-        for damage in ranges {
-            copy(&self.reader, next..damage.offsets.start, &mut new)?;
-            next = damage.offsets.start;
-            for marker in markers.iter().filter(|marker| damage.offsets.contains(&marker.header.base_offset))
-            {
-                self.add_empty(next..marker.header.base_offset, &mut new)?;
-                add(&Batch { header: marker.header, bytes: marker.to_bytes() }, &mut new)?;
-                next = marker.header.next_offset();
-            }
-            self.add_empty(next..damage.offsets.end, &mut new)?;
-            next = damage.offsets.end;
-        }
-        copy(&self.reader, next..end, &mut new)?;
-        new.replace(&Unpaced)?;
-        // The next start reads the producers from the changed log. Further cuts still need the snapshots.
-        if self.reader.damage().is_empty() {
-            let mut state = self.reader.state.write();
-            state.snapshots.truncate(base);
-            state.aborted_end = state.aborted_end.min(base);
-        }
-        Ok(())
-    }
-
-    fn add_empty(&self, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), Fault> {
-        if !offsets.is_empty() {
-            let epochs = ottla_replica_core::LeaderEpochs::new(self.epochs());
-            let epoch = epochs.epoch_of(offsets.start.max(self.log_start())).unwrap_or(-1);
-            to.add(&Unpaced, |out| Ok(Some(write_empty(&header_for(&offsets, epoch), out))))?;
-        }
-        Ok(())
-    }
-}
-
-fn add(batch: &Batch, to: &mut SegmentRewrite) -> Result<(), Fault> {
-    to.add(&Unpaced, |out| {
-        out.extend_from_slice(&batch.bytes);
-        Ok(Some(batch.header))
-    })?;
-    Ok(())
-}
-
-fn copy(from: &Arc<LogReader>, offsets: Range<Offset>, to: &mut SegmentRewrite) -> Result<(), ReadError> {
-    let mut batches = from.batches_from(offsets.start);
-    let mut next = offsets.start;
-    while next < offsets.end {
-        let batch = match batches.next() {
-            Some(Ok(batch)) if batch.header.base_offset < offsets.end => batch,
-            // A gap of compaction may lead up to the next damage.
-            Some(Err(ReadError::Fault(Fault::Segment { .. })))
-                if from
-                    .damage()
-                    .iter()
-                    .all(|known| !(offsets.start..offsets.end).contains(&known.offsets.start)) =>
-            {
-                break;
-            }
-            Some(Err(error)) => return Err(error),
-            Some(Ok(_)) | None => break,
-        };
-        next = batch.header.next_offset();
-        add(&batch, to)?;
-    }
-    Ok(())
-}
-
-fn header_for(offsets: &Range<Offset>, partition_leader_epoch: i32) -> BatchHeader {
-    BatchHeader {
-        base_offset: offsets.start,
-        batch_length: BatchHeader::MIN_LENGTH,
-        partition_leader_epoch,
-        crc: 0,
-        attributes: 0,
-        last_offset_delta: i32::try_from(offsets.end - offsets.start - 1).unwrap_or(i32::MAX),
-        base_timestamp: -1,
-        max_timestamp: -1,
-        producer_id: -1,
-        producer_epoch: -1,
-        base_sequence: NO_SEQUENCE,
-        records_count: 0,
-    }
-}
-
-/// Transfers without pauses.
-struct Unpaced;
-
-impl Transfers for Unpaced {
-    type End = Fault;
-
-    fn next_bytes(&self) -> usize {
-        usize::MAX
-    }
-
-    fn transferred(&self, _: usize) -> Result<(), Fault> {
-        Ok(())
     }
 }

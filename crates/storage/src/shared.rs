@@ -79,7 +79,7 @@ pub(crate) struct DirState<L> {
     pub(crate) previous_broker_epoch: Option<i64>,
     pub(crate) logs: Mutex<BTreeMap<TopicPartition, Registered<L>>>,
     pub(crate) sealed: Mutex<VecDeque<Arc<Index>>>,
-    /// True if the store may have unsynced log starts, histories or deletions, from this process or from a
+    /// True if the store may have unsynced log starts, losses or deletions, from this process or from a
     /// killed one.
     pub(crate) unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
@@ -205,7 +205,6 @@ impl<L> DirState<L> {
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         changes.delete(Family::Index, &names::log_start_key(partition));
         changes.delete(Family::Index, &names::loss_key(partition));
-        changes.delete(Family::Index, &names::holes_key(partition));
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }

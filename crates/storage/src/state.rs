@@ -4,6 +4,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
+use ottla_replica_core::{EpochEnd, LeaderEpochs};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{
@@ -194,6 +195,17 @@ pub(crate) struct State {
     pub(crate) damage: Vec<Damage>,
     /// The store has the aborted transactions whose markers are before this offset.
     pub(crate) aborted_end: Offset,
+    /// Set if this state only stands in for files that contradict their checkpoint. It is never stored.
+    pub(crate) closed: Option<Box<Closed>>,
+}
+
+/// Facts about the files of a closed log.
+#[derive(Clone, Debug)]
+pub(crate) struct Closed {
+    /// The epoch of their last batch, and the offset after it.
+    pub(crate) end: EpochEnd,
+    /// A description of the missing records.
+    pub(crate) problem: String,
 }
 
 impl State {
@@ -218,6 +230,7 @@ impl State {
             broken: false,
             damage: Vec::new(),
             aborted_end: 0,
+            closed: None,
         }
     }
 
@@ -228,6 +241,12 @@ impl State {
     /// Returns the position in `segments` of the segment whose range contains `offset`.
     pub(crate) fn segment_of(&self, offset: Offset) -> usize {
         self.segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
+    }
+
+    /// Returns the epoch of the last batch in the log's files, and the offset after it.
+    pub(crate) fn end_of_files(&self) -> EpochEnd {
+        let epoch = LeaderEpochs::new(self.epochs.iter().copied()).epoch_of(self.log_end - 1).unwrap_or(-1);
+        self.closed.as_ref().map_or(EpochEnd { epoch, end_offset: self.log_end }, |closed| closed.end)
     }
 
     pub(crate) fn size(&self) -> u64 {

@@ -172,7 +172,8 @@ impl Log {
             return Err(fault);
         }
         drop(checkpointing);
-        if synced {
+        // A start expects a checkpoint if it finds `leader-epoch-checkpoint`, even after a power cut.
+        if synced || !self.reader.path().join(crate::names::EPOCHS).exists() {
             let shared = &self.reader.shared;
             shared.stored_cuts.changed();
             self.change_files(|| shared.stored_cuts.sync(|| shared.store.sync()))?;
@@ -278,6 +279,7 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
         broken: false,
         damage: old.damage.iter().filter(|damage| damage.offsets.end <= offset).cloned().collect(),
         aborted_end: old.aborted_end.min(offset),
+        closed: None,
     }
 }
 

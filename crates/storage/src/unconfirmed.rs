@@ -1,4 +1,4 @@
-//! Reads batches that no leader has confirmed: after a hole, or in kept segments (docs/adr/0069).
+//! Reads batches that no leader has confirmed: in a closed log, or in one that was set aside (docs/adr/0081).
 //!
 //! They may be the last healthy copy for a repair. The damaged replica verifies them with its own index.
 
@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_replica_core::BatchInfo;
 use ottla_types::Offset;
 
 use crate::{
@@ -53,8 +52,7 @@ fn read(path: &Path, offset: Offset, max_bytes: usize) -> io::Result<Option<Byte
     while let At::Batch(header) = scanner.at(position)?
         && header.base_offset <= offset
     {
-        let is_wanted = offset < header.next_offset() && !BatchInfo::from(&header).is_substitute();
-        if is_wanted && scanner.is_checksum_valid(position, &header)? {
+        if offset < header.next_offset() && scanner.is_checksum_valid(position, &header)? {
             return read_range(&file, position, max_bytes.max(header.size_in_bytes())).map(Some);
         }
         position += header.size_in_bytes() as u64;

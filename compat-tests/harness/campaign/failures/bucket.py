@@ -30,6 +30,7 @@ from harness.campaign.failure import (
 )
 from harness.campaign.failures import disk, process
 from harness.checks.history import History, anomalies
+from harness.disks import consent
 from harness.disks.client import Client
 from harness.disks.logs import VOTER_DAMAGES, Partition
 from harness.disks.machines import Machines
@@ -209,10 +210,24 @@ def _lose_disk(scene: Scene) -> None:
 
 
 def _lose_catalog(scene: Scene) -> None:
+    """A partition whose replicas have all lost synced records waits for the operator, who elects only the catalog's."""
+    cluster, topic = scene.cluster, tiering.METADATA_TOPIC
     disk.cut_all(scene)
-    for node in scene.cluster.brokers:
-        for directory in node.data.glob(f"{tiering.METADATA_TOPIC}-*"):
+    for node in cluster.brokers:
+        for directory in node.data.glob(f"{topic}-*"):
             shutil.rmtree(directory)
+    cluster.boot()
+
+    def is_in_sync() -> bool:
+        asked = cluster.brokers[0]
+        states = cluster.client.partitions(asked, topic)
+        if waiting := [index for (_, index), state in (states or {}).items() if state["LeaderId"] < 0]:
+            election = {"ElectionType": consent.UNCLEAN, "TopicPartitions": [{"Topic": topic, "Partitions": waiting}]}
+            cluster.client.ask(asked, "ElectLeaders", 1, election)
+        is_whole = lambda state: state["LeaderId"] >= 0 and set(state["IsrNodes"]) == set(state["ReplicaNodes"])
+        return states is not None and all(map(is_whole, states.values()))
+
+    cluster.until("the replicas of the catalog", is_in_sync)
 
 
 def _outdate_one_disk(scene: Scene) -> None:

@@ -304,7 +304,7 @@ impl<'a> Change<'a> {
         let mut new = old.clone();
         new.apply(record);
         let last_leader = if old.has_leader() { Some(old.leader) } else { old.last_known_leader() };
-        let last_leader = last_leader.filter(|_| !new.has_leader());
+        let last_leader = if new.has_leader() { None } else { last_leader };
         let mut known = Vec::from_iter(last_leader);
         if !with_consent && !self.rules.can_commit(&new) {
             let has_left = |node: &NodeId| {

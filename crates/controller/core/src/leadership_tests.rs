@@ -93,7 +93,7 @@ fn remembers_crashed_replicas_until_the_isr_can_commit() {
 }
 
 #[test]
-fn forgets_a_crashed_newcomer_when_the_leader_commits_without_it() {
+fn forgets_a_crashed_newcomer_when_the_leader_commits_alone() {
     let old =
         Partition { replicas: vec![1, 2], adding_replicas: vec![2], elr: vec![2], ..partition(&[1], 1) };
     assert_eq!(RULES.members(&old), [1, 2]);

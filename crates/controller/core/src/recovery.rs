@@ -81,7 +81,7 @@ impl Recovery {
     /// True if a replica has reported lost records, and there are other replicas that may have them.
     pub(crate) fn has_lost(&self, node: NodeId, id: TopicPartitionId, partition: &Partition) -> bool {
         let report = self.report(node, id, partition);
-        partition.replicas.len() > 1 && report.is_some_and(|report| report.is_broken)
+        partition.replicas.len() > 1 && report.is_some_and(|report| report.loss.is_some())
     }
 
     /// True if the log of the last known leader can be compared with other logs.
@@ -114,7 +114,9 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let now = self.ctx.now;
         let timeout_ms = state.settings.config.controller.unclean_recovery_timeout_ms;
-        let leaderless = |partition: &Partition| !partition.has_leader() && partition.replicas.len() > 1;
+        // The only replica of a partition needs a recovery only if its log is closed.
+        let leaderless =
+            |it: &Partition| !it.has_leader() && (it.replicas.len() > 1 || it.directories == [WITHDRAWN]);
         let before = std::mem::take(&mut self.soft.recovery.waiting);
         for topic in topics_with(&state.image, &leaderless) {
             let rules = self.rules(topic);
@@ -152,8 +154,8 @@ impl DecisionBuilder<'_, '_> {
         let recovery = &self.soft.recovery;
         let presence = |node| match recovery.report(node, id, partition) {
             _ if !self.state.is_active(node) || recovery.may_be_dead(node) => Presence::Absent,
-            // A replica that has started over stays withdrawn until a leader has refilled it.
-            Some(report) if report.is_broken && partition.directory_of(node) == Some(WITHDRAWN) => {
+            // A broken replica stays withdrawn until a leader has refilled it.
+            Some(report) if report.loss.is_some() && partition.directory_of(node) == Some(WITHDRAWN) => {
                 Presence::Reported(report)
             }
             _ if !dir_online(self.image(), partition, node) => Presence::Absent,

@@ -114,7 +114,7 @@ impl Partition {
 
     /// Returns the last leader of a partition that has none now, if the controller has recorded it.
     pub fn last_known_leader(&self) -> Option<NodeId> {
-        self.last_known_elr.first().copied().filter(|_| !self.has_leader())
+        if self.has_leader() { None } else { self.last_known_elr.first().copied() }
     }
 
     /// Returns the directory id of `node`'s replica; `None` if the node has no replica.

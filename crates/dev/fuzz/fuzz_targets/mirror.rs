@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_mirror_core::{Cursor, GapSearch, Progress, Settings, SourceLog, Terms};
+use ottla_mirror_core::{Cursor, Progress, Settings, SourceLog, Terms};
 use ottla_records::{Batch, batches_lenient};
 use ottla_replica_core::{BatchInfo, CopiedLog, EpochEnd, ProducerTable, TransactionEnd};
 use ottla_types::Millis;
@@ -45,8 +45,7 @@ fn accepted(end: i64, records: &Bytes) -> Vec<Batch> {
     };
     let source = SourceLog { start: 0, end, epoch_end: EpochEnd::UNKNOWN };
     let log = CopiedLog::default();
-    let gaps = GapSearch::new(&terms, &log);
-    let mut cursor = Cursor::align(terms, &log, &gaps, &source, &|_| Ok(None)).expect("it is blank");
+    let mut cursor = Cursor::align(terms, &log, &source, &|_| Ok(None)).expect("it is blank");
     cursor.accept(records, end, &mut Progress::default(), Millis(0)).batches
 }
 

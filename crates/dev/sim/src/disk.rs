@@ -1,7 +1,12 @@
 //! A node's disk: the logs of its partitions, and the data of its controller.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
+use ottla_replica_core::recovery::Loss;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use crate::{env::Env, log::Log, quorum::QuorumDisk, rng::Rng};
@@ -24,6 +29,8 @@ pub(crate) struct Disk {
     /// The broker epoch that the last clean shutdown wrote.
     pub(crate) clean: Option<i64>,
     pub(crate) quorum: QuorumDisk,
+    /// The partitions whose logs were on the previous disk, and have no successor yet.
+    replaced: BTreeSet<TopicPartitionId>,
 }
 
 impl Disk {
@@ -39,7 +46,11 @@ impl Disk {
         {
             self.logs.insert(tp, log);
         }
-        self.logs.entry(tp).or_default()
+        let log = self.logs.entry(tp).or_default();
+        if self.replaced.remove(&tp) {
+            log.loss = Some(Loss::End);
+        }
+        log
     }
 
     pub(crate) fn remove_log(&mut self, tp: TopicPartitionId) {
@@ -68,12 +79,13 @@ impl Disk {
     /// Replaces the disk with an empty one.
     pub(crate) fn replace(&mut self) -> Destroyed {
         let quorum = self.quorum.successor();
-        std::mem::replace(self, Self { quorum, ..Self::default() }).destroy(|_| Some(0))
+        let replaced = self.logs.keys().chain(&self.replaced).copied().collect();
+        std::mem::replace(self, Self { quorum, replaced, ..Self::default() }).destroy(|_| Some(0))
     }
 
     /// Applies a fault to each log. The fault returns the first offset that it has destroyed.
     fn destroy(&mut self, mut fault: impl FnMut(&mut Log) -> Option<Offset>) -> Destroyed {
-        self.logs.iter_mut().filter_map(|(tp, log)| Some((*tp, fault(log)?..log.end()))).collect()
+        self.logs.iter_mut().filter_map(|(tp, log)| Some((*tp, fault(log)?..log.files().end()))).collect()
     }
 
     /// True if the log of this partition is in the failed log dir.

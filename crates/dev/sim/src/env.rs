@@ -38,7 +38,7 @@ pub(crate) enum Note {
     /// A controller has received the report about a log without a leader in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
     /// This broker starts to lead in this epoch.
-    Led { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset },
+    Led { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset, has_lost_start: bool },
     /// A replica's high watermark moved.
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
     /// A follower in `epoch` removed these records from its disk.
@@ -47,8 +47,6 @@ pub(crate) enum Note {
     Repairs { copied: Copied },
     /// A damaged replica gave up all its records.
     StartedOver { tp: TopicPartitionId },
-    /// A follower sets these offsets aside, because its leader has other holes.
-    TookHole { tp: TopicPartitionId, offsets: Range<Offset> },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.

@@ -133,7 +133,7 @@ faults! {
     /// A start after a failed sync verifies the log from the page cache.
     TrustPageCache = "trust-page-cache", by "acknowledged-unsynced", with [single, fails_syncs];
     /// A start after a crash removes the last segment.
-    DropLastSegment = "drop-last-segment", by "acknowledged-survives", with [single];
+    DropLastSegment = "drop-last-segment", by "committed-survives", with [single];
     /// A start takes every gap between segments for a result of compaction.
     AcceptGaps = "accept-gaps", by "equal-below-high-watermark", with [];
     /// With `ottla.acks.all.fsync=always`, only the leader syncs.

@@ -5,8 +5,8 @@
 
 mod damage;
 mod faults;
-mod markers;
 mod recovery;
+mod salvage;
 mod tiers;
 
 use std::{
@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_replica_core::{
-    BatchInfo, Holes, LeaderEpochs, ProducerTable, TransactionEnd,
+    BatchInfo, EpochEnd, LeaderEpochs, ProducerTable, TransactionEnd,
     recovery::{Loss, Outcomes},
     retention::StoredSegment,
 };
@@ -74,7 +74,7 @@ impl Batch {
         let leader_epoch = self.leader_epoch;
         let content = self.content;
         let index = offset - self.facts.base_offset;
-        let has_record = index >= 0 && offset <= self.facts.last_offset && !self.facts.is_substitute();
+        let has_record = index >= 0 && offset <= self.facts.last_offset && !self.is_filler();
         has_record.then_some(Entry { leader_epoch, content, index })
     }
 }
@@ -133,10 +133,12 @@ pub(crate) struct Log {
     guessed: BTreeSet<(i64, i16)>,
     /// The stored loss of synced records.
     pub(crate) loss: Option<Loss>,
-    /// The stored holes of elected logs.
-    pub(crate) holes: Holes,
+    /// The files of a closed log, for which this empty one stands in.
+    closed: Option<Box<Self>>,
     /// The healthy batches in `-stray` directories.
     kept: Vec<Batch>,
+    /// The last epoch and the end of the log that a refill is replacing.
+    pub(crate) old_end: Option<EpochEnd>,
     /// True once the log has passed a scrub for a move.
     pub(crate) is_scrubbed: bool,
     /// `replication-offset-checkpoint`.
@@ -148,27 +150,14 @@ impl Log {
         self.remote_start.unwrap_or(self.start)
     }
 
-    /// Returns the log start as the files show it. It is later than the stored one if the first file is lost.
-    pub(crate) fn first_offset(&self) -> Offset {
-        let first = self.batches.iter().find(|batch| batch.facts.last_offset >= self.start);
-        let local = first.map_or(self.start, |batch| batch.facts.base_offset.max(self.start));
-        self.remote_start.unwrap_or(local)
-    }
-
     /// Returns the records from `from` on that can be read from the local log start without a gap.
     pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, Entry)> {
-        let entries = (self.start..self.hole().unwrap_or(self.end))
-            .map_while(|offset| Some((offset, self.entry(offset)?)));
+        let entries = (self.start..self.end).map_while(|offset| Some((offset, self.entry(offset)?)));
         entries.filter(|(offset, _)| *offset >= from).collect()
     }
 
     pub(crate) fn end(&self) -> Offset {
         self.end
-    }
-
-    /// Returns the hole of the stored loss.
-    pub(crate) fn hole(&self) -> Option<Offset> {
-        self.loss?.hole
     }
 
     pub(crate) fn recovery_point(&self) -> Offset {
@@ -231,15 +220,15 @@ impl Log {
         let recovery_point = offset;
         let checkpoint = Some(offset);
         let loss = self.loss;
-        let Self { holes, kept, .. } = std::mem::take(self);
+        let Self { kept, old_end, .. } = std::mem::take(self);
         *self = Self {
             start: offset,
             end: offset,
             recovery_point,
             checkpoint,
             loss,
-            holes,
             kept,
+            old_end,
             ..Self::default()
         };
     }

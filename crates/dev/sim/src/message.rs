@@ -8,7 +8,7 @@ use ottla_groups as groups;
 use ottla_metadata::Image;
 use ottla_raft::VoterChange;
 use ottla_replica_core::{
-    AbortedTransaction, EpochEnd, FetchPosition, Holes,
+    AbortedTransaction, EpochEnd, FetchPosition,
     fetcher::{PartitionFetch, SessionRequest},
 };
 use ottla_share_core::state;
@@ -33,8 +33,6 @@ pub(crate) struct FetchPartition {
     pub(crate) position: FetchPosition,
     /// Log start of the follower; -1 for consumers.
     pub(crate) log_start: Offset,
-    /// Epoch of the follower's holes, if it asks for their comparison.
-    pub(crate) hole_epoch: Option<LeaderEpoch>,
     /// True if a damaged replica asks.
     pub(crate) repairs: bool,
 }
@@ -44,7 +42,7 @@ impl FetchPartition {
     pub(crate) fn of_consumer(tp: TopicPartitionId, from: Offset) -> Self {
         let position =
             FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };
-        Self { tp, position, log_start: -1, hole_epoch: None, repairs: false }
+        Self { tp, position, log_start: -1, repairs: false }
     }
 }
 
@@ -54,7 +52,6 @@ pub(crate) struct FetchedPartition {
     pub(crate) tp: TopicPartitionId,
     pub(crate) error: ErrorCode,
     pub(crate) diverging: Option<EpochEnd>,
-    pub(crate) holes: Option<Holes>,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
     pub(crate) local_start: Option<Offset>,

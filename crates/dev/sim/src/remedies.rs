@@ -64,6 +64,8 @@ fn restore_last_copies(world: &mut World) {
             };
             let is_hopeless = |last: &i64| {
                 let has_lost_copy = log.damage[last].follows_scrub
+                    // Only a whole log can replace a compacted one, so any lost file counts.
+                    || (!log.damage[last].is_copyable && world.oracle.lacks_files_beside(*id, *tp))
                     || world.oracle.is_destroyed_beside(*id, *tp, *last)
                     || log.entry(*last).is_some_and(|entry| world.oracle.is_deleted_late(*tp, *last, entry))
                     || world

@@ -57,7 +57,7 @@ pub(crate) struct Replica {
     pub(crate) done: VecDeque<Done>,
     /// True if the core has proposed an in-sync set that is not sent yet.
     pub(crate) proposes: bool,
-    seen_high_watermark: Offset,
+    pub(crate) seen_high_watermark: Offset,
 }
 
 impl Replica {
@@ -71,7 +71,6 @@ impl Replica {
             log.producers(),
         )
         .with_remote_start(log.remote_start())
-        .with_holes(log.holes.clone())
         .after_restart(unclean, log.loss);
         let seen_high_watermark = partition.high_watermark();
         let waiting = WaitingAcks::default();
@@ -83,15 +82,15 @@ impl Replica {
     /// `ottla-replica-manager`.
     pub(crate) fn on(&mut self, env: &mut Env<'_>, log: &mut Log, event: Event) {
         let before = self.partition.leads();
+        let has_lost_start = self.partition.loss().is_some_and(|loss| loss.former_start().is_some());
         let mut effects = Effects::default();
-        let is_repair = matches!(event, Event::StartOver);
-        if is_repair {
+        if matches!(event, Event::StartOver) {
             // A later sync may have overtaken these. The real driver serves all tickets with one sync, so
             // none of them waits when the log is cleared.
             self.end_syncs(env, log, |sync, log| sync.end <= log.recovery_point());
         }
         self.partition.on(env.now, event, &mut effects);
-        self.perform(env, log, &mut effects, is_repair);
+        self.perform(env, log, &mut effects);
         if let Some(epoch) = self.partition.leads()
             && before != Some(epoch)
         {
@@ -104,7 +103,12 @@ impl Replica {
             {
                 self.partition.on(env.now, Event::Truncated { end: log.end(), producers }, &mut effects);
             }
-            env.note(Note::Led { tp: self.tp, epoch, high_watermark: self.seen_high_watermark });
+            env.note(Note::Led {
+                tp: self.tp,
+                epoch,
+                high_watermark: self.seen_high_watermark,
+                has_lost_start,
+            });
         }
         self.publish(env, log, &effects);
         if let Some(switch) = self.partition.unmarked_switch() {
@@ -113,24 +117,17 @@ impl Replica {
     }
 
     /// Tells the oracles of the records that go, and lets the core change the log.
-    fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects, is_repair: bool) {
-        let hole = self.partition.loss().and_then(|loss| loss.hole);
-        if let Some(hole) = hole.filter(|hole| log.hole() != Some(*hole)) {
-            env.note(Note::TookHole { tp: self.tp, offsets: hole..log.end() });
-            self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
-        }
+    fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects) {
         let cuts = effects.truncate_to.is_some() || effects.start_over_at.is_some();
-        if cuts || effects.start_from.is_some() {
-            log.keep_after_hole();
-        }
-        if cuts && is_repair {
+        let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
+        if is_replaced && (effects.keeps_files || self.partition.must_refill()) {
             env.note(Note::StartedOver { tp: self.tp });
         } else if cuts {
             let removed = log.entries_from(effects.truncate_to.unwrap_or(0));
             env.note(Note::Truncated { tp: self.tp, epoch: self.partition.leader_epoch(), removed });
         }
         self.partition.perform(log, effects);
-        if cuts {
+        if cuts || is_replaced {
             self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
         }
     }
@@ -139,7 +136,7 @@ impl Replica {
     pub(crate) fn continue_after(&mut self, env: &mut Env<'_>, log: &mut Log, head: RemoteHead) {
         let mut effects = Effects::default();
         self.partition.on(env.now, Event::BehindRemote(Box::new(head)), &mut effects);
-        self.perform(env, log, &mut effects, false);
+        self.perform(env, log, &mut effects);
         self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
     }
 
@@ -147,7 +144,7 @@ impl Replica {
     pub(crate) fn delete_before(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
         env.note(Note::Deletes { tp: self.tp, epoch: self.partition.leader_epoch(), to });
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
-        self.perform(env, log, &mut effects, false);
+        self.perform(env, log, &mut effects);
         self.publish(env, log, &effects);
     }
 
@@ -307,10 +304,6 @@ impl Replica {
             if let Err(error) = self.partition.check_follower(broker, broker_epoch, names_epoch) {
                 return FetchedPartition { error, ..found };
             }
-            if asked.hole_epoch.is_some_and(|epoch| epoch != self.partition.holes().epoch()) {
-                found.holes = Some(self.partition.holes().clone());
-                return found;
-            }
             let early = env.has(PlantedFault::HighWatermarkEarly);
             let offset = if early { self.partition.log_end() } else { asked.position.from };
             let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
@@ -370,7 +363,7 @@ impl Replica {
                 let is_taken = self.partition.may_start_over(facts.last_offset, leader_start);
                 assert!(is_taken, "node {} refuses the batch {facts:?} of {:?}", env.node, self.tp);
                 effects.start_over_at = Some(facts.base_offset);
-                self.perform(env, log, &mut effects, false);
+                self.perform(env, log, &mut effects);
             }
             let transaction_end = batch.end();
             log.append(batch);
@@ -401,7 +394,7 @@ impl ReplicaLog for Log {
     }
 
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
-        self.store_loss(partition);
+        self.loss = self.loss.or(partition.loss());
         self.start_over_at(at);
         Some(())
     }
@@ -420,8 +413,14 @@ impl ReplicaLog for Log {
         Some(())
     }
 
-    fn store_holes(&mut self, partition: &Partition) {
-        self.holes = partition.holes().clone();
+    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+        self.set_aside();
+        Some(())
+    }
+
+    fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()> {
+        self.restamp(from, epoch);
+        Some(())
     }
 
     fn store_loss(&mut self, partition: &Partition) {

@@ -65,8 +65,9 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     let found = [
         offline.map(|it| {
             it.remedy(&format!(
-                "Reads and writes fail. Start the brokers of their replicas. If a broker or its disk is lost for \
-                 good, `{UNCLEAN_ELECTION_COMMAND}` gives up the records that no running replica has."
+                "Reads and writes fail. Start the brokers of their replicas, and restore any files that their logs \
+                 report as lost. If a broker or its data is lost for good, `{UNCLEAN_ELECTION_COMMAND}` elects the \
+                 best replica, and gives up the records that it lacks."
             ))
         }),
         blocked.map(|it| it.remedy("Writes with acks=all fail. Start the brokers of the missing replicas.")),

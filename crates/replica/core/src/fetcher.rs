@@ -26,8 +26,9 @@ const MAX_INTERRUPTING_FAILURES: u32 = 6;
 /// Minimum bytes of a response that other tasks append. For fewer, waking them costs more than it gains.
 const HANDED_OVER_MIN: usize = 1 << 20;
 
-/// The log start in the Fetch of a replica with a hole. Kafka's leaders treat it like -1, an unknown start.
-pub(crate) const START_WITH_HOLE: Offset = -2;
+/// The log start in the Fetch of a replica that may have to refill. Kafka treats it like -1, an unknown
+/// start.
+pub(crate) const START_BEFORE_REFILL: Offset = -2;
 
 /// End and start of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,10 +39,8 @@ pub struct Position {
     pub log_end: Offset,
     /// Epoch of the last record; -1 if there is none.
     pub last_epoch: LeaderEpoch,
-    /// True if `log_end` is a hole, and the log still has records after it.
-    pub has_hole: bool,
-    /// The [epoch of the log's holes](crate::Holes::epoch).
-    pub hole_epoch: LeaderEpoch,
+    /// True if the replica may give up its log when the leader answers. It must not join the ISR before.
+    pub must_refill: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,8 +93,7 @@ impl Partition {
             leader_epoch: self.leader_epoch,
             offset: self.position.log_end,
             last_epoch: self.position.last_epoch,
-            hole_epoch: self.position.hole_epoch,
-            log_start: if self.position.has_hole { START_WITH_HOLE } else { self.position.log_start },
+            log_start: if self.position.must_refill { START_BEFORE_REFILL } else { self.position.log_start },
         })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::{Image, Topic};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 
-use crate::Partition;
+use crate::{EpochEnd, Partition};
 
 /// The reason why a replica ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,15 +62,15 @@ pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, im
     is_old || image.partition(&name.topic, name.partition).is_some_and(|it| it.is_eligible(node))
 }
 
-/// Returns the offset up to which kept segments may go, if the log has their batches: [`Offset::MAX`] once
-/// the replica is eligible to lead. `None` while the log still has the old segments.
-pub fn refetched_end(partition: &Partition, is_eligible: bool, must_start_over: bool) -> Option<Offset> {
-    match partition.loss() {
-        // The replicas of a mirror's copy are eligible while the source still sends the records again.
-        None if is_eligible && partition.check_writable().is_ok() => Some(Offset::MAX),
-        Some(loss) if loss.hole.is_some() || must_start_over => None,
-        _ => Some(partition.log_end()),
-    }
+/// Returns whether a refill has replaced all records of the old log, whose last epoch and end are `old`.
+/// Returns `None` until the replica is eligible to lead again.
+///
+/// Two logs that have the same epoch at an offset are equal up to there (KIP-101). So the old log can have
+/// other records only if they were never committed, or if an election has given them up.
+pub fn has_replaced(partition: &Partition, is_eligible: bool, old: EpochEnd) -> Option<bool> {
+    let end = old.end_offset;
+    let has_last = end <= partition.log_end() && partition.epochs().epoch_of(end - 1) == Some(old.epoch);
+    (is_eligible && partition.loss().is_none()).then_some(has_last || end <= partition.log_start())
 }
 
 /// The fate of an unfinished copy that a start finds beside its log (KIP-113).
@@ -166,17 +166,15 @@ mod tests {
     }
 
     #[test]
-    fn keeps_segments_when_the_log_is_not_fetched_again() {
-        let log = |loss| {
-            let opened =
-                Partition::new(1, Default::default(), (0, 9), 0, Default::default(), Default::default());
-            opened.after_restart(true, loss)
-        };
-        let lost = |hole| log(Some(crate::recovery::Loss { synced: 20, hole }));
-        assert_eq!(refetched_end(&lost(Some(3)), true, false), None);
-        assert_eq!([true, false].map(|anew| refetched_end(&lost(None), true, anew)), [None, Some(9)]);
-        assert_eq!(refetched_end(&log(None), false, false), Some(9));
-        assert_eq!(refetched_end(&log(None), true, false), Some(Offset::MAX));
+    fn replaces_an_old_log_only_when_it_has_the_last_record() {
+        let epochs = crate::LeaderEpochs::new([(1, 5), (4, 10)]);
+        let log = Partition::new(1, Default::default(), (5, 20), 20, epochs, Default::default());
+        let old = |(epoch, end_offset)| EpochEnd { epoch, end_offset };
+        let verdicts = [(0, 5), (1, 10), (1, 11), (4, 21)].map(|end| has_replaced(&log, true, old(end)));
+        assert_eq!(verdicts, [true, true, false, false].map(Some));
+        assert_eq!(has_replaced(&log, false, old((1, 10))), None);
+        let refilling = log.after_restart(true, Some(crate::recovery::Loss::End));
+        assert_eq!(has_replaced(&refilling, true, old((1, 10))), None);
     }
 
     #[test]

@@ -8,7 +8,6 @@ mod acks;
 pub mod compaction;
 mod epochs;
 pub mod fetcher;
-mod holes;
 pub mod hosting;
 mod machine;
 mod on_demand;
@@ -27,7 +26,6 @@ mod view;
 
 pub use acks::WaitingAcks;
 pub use epochs::{EpochEnd, LeaderEpochs};
-pub use holes::{HOLES_TAG, Holes};
 pub use machine::{
     Admitted, AppendRefusal, CopiedLog, Doubt, Effects, Event, HeldLog, Partition, Role, Rules,
 };

@@ -10,13 +10,12 @@ pub use self::{
     mirrored::CopiedLog,
 };
 use crate::{
-    BatchInfo, FollowerFetch, Holes, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd,
-    Verdict, Verifications, on_demand::OnDemand, recovery::Loss, replication::Leader,
+    BatchInfo, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd, Verdict,
+    Verifications, on_demand::OnDemand, recovery::Loss, replication::Leader,
 };
 
 mod comparison;
 mod held;
-mod holes;
 mod messages;
 mod mirrored;
 mod queries;
@@ -49,12 +48,11 @@ pub struct Partition {
     unclean: bool,
     /// True if the replica has caught up or led since it was opened.
     is_proven: bool,
-    /// True while the disk may lack the loss or the holes of this replica.
+    /// True while the disk may lack the end of this replica's loss.
     awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
     loss: Option<Box<Loss>>,
-    holes: Holes,
 }
 
 impl Partition {
@@ -86,7 +84,6 @@ impl Partition {
             awaits_store: false,
             matched_end: 0,
             loss: None,
-            holes: Holes::default(),
         };
         partition.high_watermark_moved(high_watermark);
         partition
@@ -247,9 +244,6 @@ impl Partition {
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }
-            Event::HolesDiffer { holes, log_start, is_eligible } => {
-                self.holes_differ(holes, log_start, is_eligible, out)
-            }
             Event::Diverged(end) => self.diverged(end, out),
             Event::OutOfRange { leader_start, leader_end } => {
                 self.out_of_range(leader_start, leader_end, out)
@@ -312,16 +306,15 @@ impl Partition {
                 };
                 let leader = Leader::new(self.node, term, self.log_end, previous, now, lag);
                 self.state = State::Leader(leader);
-                self.list_hole(leader_epoch, recovering, out);
-                self.plan_stop_markers();
+                self.plan_stop_markers(recovering);
                 self.drop_unused_epoch(out);
                 self.begin_epoch(out);
             }
         }
-        match self.hole() {
-            // A copy must be a prefix of its source. As on a follower, the later segments are kept aside and
-            // fetched again.
-            Some(hole) if self.must_be_prefix() => self.cut_back(hole, out),
+        match self.gap() {
+            // A copy must be a prefix of its source, which sends the later records again.
+            Some(gap) if self.must_be_prefix() => self.cut_back(gap, out),
+            Some(gap) if !self.remotes().is_empty() => out.restamp_from = Some(gap),
             _ => self.trusted(out),
         }
         if let State::Leader(leader) = &mut self.state {
@@ -352,7 +345,7 @@ impl Partition {
         if let Some(verifications) = self.verifications.get_mut() {
             verifications.clear();
         }
-        if self.epochs.entries().is_empty() && self.log_end > self.high_watermark {
+        if self.epochs.entries().is_empty() && self.log_end > self.high_watermark && !self.must_refill() {
             // Logs without epochs cannot be compared. Keep only the records that are known to be replicated.
             self.cut_back(self.high_watermark, out);
         }
@@ -371,10 +364,7 @@ impl Partition {
     }
 
     fn leader_progress(&mut self, high_watermark: Offset, log_start: Offset, out: &mut Effects) {
-        if matches!(self.state, State::Leader(_)) {
-            return;
-        }
-        if self.hole().is_some() {
+        if self.leader().is_some() || self.must_refill() {
             return;
         }
         if high_watermark <= self.log_end {
@@ -392,7 +382,7 @@ impl Partition {
     }
 
     fn started_over(&mut self, at: Offset, out: &mut Effects) {
-        if let (Some(_), State::Leader(leader)) = (self.hole(), &mut self.state) {
+        if let (Some(_), State::Leader(leader)) = (self.gap(), &mut self.state) {
             leader.has_truncated = true;
             leader.term_start = at;
         }
@@ -403,7 +393,7 @@ impl Partition {
         self.epochs = LeaderEpochs::default();
         self.producers = OnDemand::default();
         self.matched_end = Offset::MAX;
-        self.close_hole(out);
+        self.became_prefix(out);
         out.moved = true;
     }
 
@@ -418,7 +408,9 @@ impl Partition {
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_to(end);
         self.set_producers(producers);
-        self.close_hole(out);
+        if self.gap() == Some(end) {
+            self.became_prefix(out);
+        }
         out.moved = true;
     }
 

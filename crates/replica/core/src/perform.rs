@@ -6,9 +6,13 @@ use crate::{Effects, Event, Partition, ProducerTable, RemoteHead};
 
 /// The log of a replica. `partition` is the state before the change. `None` means that the change has failed.
 pub trait ReplicaLog {
+    /// Moves all segments to a `-stray` directory, and stores that the log is being refilled.
+    fn set_aside(&mut self, partition: &Partition) -> Option<()>;
+    /// Gives all batches from the offset `from` on another leader epoch.
+    fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()>;
     /// Truncates the log, and returns the producers of the remaining records.
     fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable>;
-    /// Stores the partition's loss, removes all records, and continues at the offset `at`.
+    /// Removes all records, and continues at the offset `at`.
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()>;
     /// Removes all records, and continues after the remote ones.
     fn start_from(&mut self, partition: &Partition, head: &RemoteHead) -> Option<()>;
@@ -18,14 +22,23 @@ pub trait ReplicaLog {
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()>;
     /// Stores [`Partition::loss`].
     fn store_loss(&mut self, partition: &Partition);
-    /// Stores [`Partition::holes`].
-    fn store_holes(&mut self, partition: &Partition);
 }
 
 impl Partition {
     /// Takes the changes of the log out of `effects`, and makes them. The partition follows only the changes
     /// that succeed.
     pub fn perform(&mut self, log: &mut impl ReplicaLog, effects: &mut Effects) {
+        let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
+        // A held replica has compared its log with the bucket, which has all its records.
+        let is_kept = std::mem::take(&mut effects.keeps_files) || self.must_refill();
+        if is_replaced && is_kept && self.held_in().is_none() && log.set_aside(self).is_none() {
+            effects.start_over_at = None;
+            effects.start_from = None;
+        }
+        if let Some(from) = effects.restamp_from.take() {
+            let is_done = log.restamp(from, self.leader_epoch()).is_some();
+            self.restamped(from, is_done, effects);
+        }
         if let Some(end) = effects.truncate_to.take()
             && let Some(producers) = log.truncate_to(self, end)
         {
@@ -52,9 +65,6 @@ impl Partition {
         // The earlier changes may have ended the loss.
         if std::mem::take(&mut effects.store_loss) {
             log.store_loss(self);
-        }
-        if std::mem::take(&mut effects.store_holes) {
-            log.store_holes(self);
         }
         debug_assert!(self.offsets().is_sorted(), "the offsets are out of order: {:?}", self.offsets());
     }

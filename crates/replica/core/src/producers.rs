@@ -8,7 +8,6 @@ mod aborted;
 mod control;
 mod entry;
 mod kafka;
-mod lost;
 mod map;
 mod memory;
 mod packed;
@@ -130,6 +129,13 @@ pub struct ProducerTable {
 }
 
 impl ProducerTable {
+    /// Returns the producers with open transactions, each with the epoch for a marker that replaces a lost
+    /// one.
+    pub fn to_abort(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
+        let open = self.iter().filter(|(_, one)| one.transaction_start().is_some());
+        open.map(|(id, one)| (id, one.epoch().max(0)))
+    }
+
     /// Returns the number of known producers.
     pub fn len(&self) -> usize {
         self.producers.len()

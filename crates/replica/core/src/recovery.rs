@@ -1,8 +1,9 @@
-//! Recovery of a log after a restart: where it ends, and whether it has lost records (docs/adr/0024).
+//! Recovery of a log after a restart: where it ends, and whether it has lost records (docs/adr/0081).
 //!
 //! A crash may take records that were never synced. That is normal, and the log then ends earlier. Missing
-//! records that were synced are a [`Loss`]. A replica with a loss must not lead until it has them again.
+//! records that were synced are a [`Loss`].
 
+mod loss;
 mod markers;
 mod report;
 
@@ -10,10 +11,9 @@ use std::ops::Range;
 
 use ottla_types::Offset;
 
-pub use markers::{LostMarkers, Outcomes, Substitute, Substitutes};
-pub use report::{
-    Epochs, LogReport, REPORTS_TAG, decode_epochs, decode_reports, encode_epochs, encode_reports,
-};
+pub use loss::Loss;
+pub use markers::{LostMarkers, Outcomes, Substitute, Substitutes, filler};
+pub use report::{LogReport, REPORTS_TAG, decode_reports, encode_reports};
 
 /// Tag of a private field in a partition of AlterPartition. The field has a leader epoch in four bytes, which
 /// the log or the bucket has used already. The controller gives the leader a higher one (docs/adr/0041).
@@ -22,29 +22,6 @@ pub const USED_EPOCH_TAG: i32 = 0x4f54;
 /// Smallest gap that a log cannot avoid. A segment holds offsets up to `i32::MAX` after its base offset, so a
 /// far batch begins a new segment.
 const FAR: Offset = i32::MAX as Offset / 2;
-
-/// Records that a log once had, and has no more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Loss {
-    /// The log had all records before this offset. [`Offset::MAX`] if the whole log is gone without a trace.
-    pub synced: Offset,
-    /// First missing offset, if the log still has later records. These stay until a leader can replace them.
-    pub hole: Option<Offset>,
-}
-
-impl Loss {
-    /// Combines the loss of an earlier start with the one of this start, for a log that ends at `log_end`.
-    pub fn merge(earlier: Option<Self>, now: Option<Self>, log_end: Offset) -> Option<Self> {
-        let both = || earlier.iter().chain(&now);
-        let hole = both().filter_map(|loss| loss.hole).min().filter(|hole| *hole < log_end);
-        let synced = match earlier {
-            // A log with a hole takes no records. A later recovery point only covers the remains of a crash.
-            Some(Self { synced, hole: Some(_) }) => synced,
-            _ => both().map(|loss| loss.synced).max()?,
-        };
-        Some(Self { synced, hole })
-    }
-}
 
 /// Facts about a log from before the restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +39,8 @@ pub struct Expected {
 pub enum Gaps {
     /// A checkpoint knows all of them. Another gap behind the recovery point ends the log.
     Known,
-    /// There is no checkpoint. Gaps up to this offset count as normal. Later ones count as a loss, but remove
-    /// no records, because they might be normal, too.
+    /// There is no checkpoint. Gaps up to this offset count as normal. Later ones close the log, because
+    /// they might be normal, too.
     NormalUpTo(Offset),
 }
 
@@ -81,39 +58,61 @@ pub struct Segment {
 }
 
 /// Result of [`judge`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
-    /// Number of segments that stay, from the oldest on. The others must be removed.
+    /// Number of segments that stay, from the oldest on. The others are the remains of a crash.
     pub keep: usize,
+    /// The missing offsets before the first segment.
+    pub lost_start: Option<Range<Offset>>,
+    /// The missing offsets between the segments, in ascending order.
+    pub gaps: Vec<Range<Offset>>,
+    /// The missing offsets after the last segment.
+    pub lost_end: Option<Range<Offset>>,
     /// The loss, if records are missing that a crash cannot have taken.
     pub loss: Option<Loss>,
 }
 
-/// Decides where a log ends. `segments` are in the order of their base offsets.
-pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
-    let (mut keep, holes) = usable(expected, segments);
-    let hole = holes.first().map(|hole| hole.start);
-    // A log does not end in a gap: it continues after its last record.
-    while hole.is_some_and(|hole| keep > 0 && segments[keep - 1].empty && segments[keep - 1].base > hole) {
-        keep -= 1;
+impl Judgement {
+    /// Returns all missing offsets, in ascending order.
+    pub fn missing(&self) -> impl Iterator<Item = &Range<Offset>> {
+        self.lost_start.iter().chain(&self.gaps).chain(&self.lost_end)
     }
-    let last = segments[..keep].last();
-    let hole = hole.filter(|hole| last.is_some_and(|last| last.base > *hole));
-    let end = last.map_or(expected.start, |last| last.end.max(expected.start));
-    let synced = hole.map_or(expected.synced, |hole| expected.synced.max(hole));
-    Judgement { keep, loss: (hole.is_some() || end < synced).then_some(Loss { synced, hole }) }
+
+    /// Returns the loss of the log once its gaps are filled. It then ends at `log_end`.
+    pub fn salvaged(&self, earlier: Option<Loss>, log_end: Offset) -> Loss {
+        let gap = self.gaps.first().map_or(log_end, |gap| gap.start);
+        Loss::salvaged(earlier, self.lost_start.as_ref().map(|lost| lost.start), gap)
+    }
 }
 
-/// Returns the lost offsets before the last of these segments, in ascending order.
-pub fn holes(expected: &Expected, segments: &[Segment]) -> Vec<Range<Offset>> {
-    usable(expected, segments).1
+/// Decides where a log ends, and whether it can be opened. `segments` are in the order of their base offsets.
+pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
+    let (mut keep, mut gaps) = usable(expected, segments);
+    let has_lost_start = gaps.first().zip(segments.first()).is_some_and(|(gap, first)| gap.end == first.base);
+    let lost_start = has_lost_start.then(|| gaps.remove(0));
+    // A log does not end in a gap: it continues after its last record.
+    while gaps.first().is_some_and(|gap| segments[keep - 1].empty && segments[keep - 1].base > gap.start) {
+        keep -= 1;
+    }
+    let end = segments[..keep].last().map_or(expected.start, |last| last.end.max(expected.start));
+    gaps.retain(|gap| gap.end <= end);
+    let lost_end = (end < expected.synced).then_some(end..expected.synced);
+    let loss = if gaps.is_empty() && lost_end.is_none() {
+        lost_start.as_ref().map(|lost| Loss::Start { former_start: lost.start })
+    } else if segments.iter().all(|segment| segment.empty && !segment.torn) {
+        keep = 0;
+        Some(Loss::End)
+    } else {
+        Some(Loss::Closed { end, missing: gaps.iter().map(|gap| gap.end - gap.start).sum() })
+    };
+    Judgement { keep, lost_start, gaps, lost_end, loss }
 }
 
 /// Returns the number of segments before the end of the log, and the missing offsets among them.
 fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
-    let mut holes = Vec::new();
+    let mut gaps = Vec::new();
     for (place, segment) in segments.iter().enumerate() {
         // A power cut has restored a file that a truncation had removed.
         let overlaps = segment.base < end && segment.torn && segment.empty;
@@ -122,15 +121,15 @@ fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset
         let is_torn = after_torn && segment.base > expected.start;
         let may_cut = missing >= expected.synced;
         if overlaps || may_cut && (is_torn || is_gap && expected.gaps == Gaps::Known) {
-            return (place, holes);
+            return (place, gaps);
         }
         if is_gap {
-            holes.push(missing..segment.base);
+            gaps.push(missing..segment.base);
         }
         end = end.max(segment.end);
         after_torn = segment.torn;
     }
-    (segments.len(), holes)
+    (segments.len(), gaps)
 }
 
 fn is_normal(expected: &Expected, from: Offset, to: Offset) -> bool {

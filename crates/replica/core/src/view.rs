@@ -36,8 +36,6 @@ pub struct View {
     pub has_loss: bool,
     /// See [`Partition::has_stale_high_watermark`].
     pub is_stale: bool,
-    /// The [epoch of the log's holes](crate::Holes::epoch).
-    pub hole_epoch: LeaderEpoch,
     /// Counts the downloads from remote storage that readers have waited for. Only the driver changes it.
     pub downloads: u32,
 }
@@ -78,21 +76,21 @@ impl View {
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
             is_stale: partition.has_stale_high_watermark(),
-            hole_epoch: partition.holes().epoch(),
             downloads: 0,
         }
     }
 
     /// True if this leader must append an empty batch, after a follower has found no batch from `from` on.
     ///
-    /// Lost files or a truncation can leave a log that ends in a gap. No follower can then reach its end and
-    /// get in sync, so no write with acks=all may ever close the gap. A mirror closes it with a later batch.
+    /// A truncation of a compacted log can leave a log that ends in a gap. No follower can then reach its end
+    /// and get in sync, so no write with acks=all may ever close the gap. A mirror closes it with a later
+    /// batch.
     pub fn needs_empty_batch(&self, from: Offset) -> bool {
         self.is_leader && !self.leads_copy && from < self.log_end && self.epoch_start == self.log_end
     }
 
-    /// True if a repair may get the batch at `from` from the files after a hole, or from kept segments.
-    /// A loss ends at the leader's high watermark, so those segments can outlast it.
+    /// True if a repair may get the batch at `from` from a closed log, or from one that was set aside.
+    /// A loss ends at the leader's high watermark, so those files can outlast it.
     /// A follower that waits at the leader's damage learns no high watermark for its last batches.
     pub fn may_have_unconfirmed(&self, from: Offset) -> bool {
         from >= self.high_watermark && (self.has_loss || !self.is_leader)
@@ -171,7 +169,6 @@ mod tests {
         has_aborted: false,
         has_loss: false,
         is_stale: false,
-        hole_epoch: -1,
         downloads: 0,
     };
     const POSITION: FetchPosition =

@@ -48,7 +48,7 @@ pub(crate) struct Dir {
     pub(crate) producer_memory: Arc<ottla_config::StateMemory>,
     /// Set if this broker has tiered storage.
     pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
-    pub(crate) kept: crate::kept::Kept,
+    pub(crate) refills: crate::refills::Requests,
     pub(crate) unstored: crate::unstored::Unstored,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
@@ -133,7 +133,7 @@ impl Dir {
             counts: Counts::default(),
             producer_memory: Arc::clone(&options.producer_memory),
             remote: std::sync::OnceLock::new(),
-            kept: Default::default(),
+            refills: Default::default(),
             unstored: Default::default(),
             suspects: Mutex::default(),
             scrub_requests: Mutex::default(),

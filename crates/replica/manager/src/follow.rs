@@ -151,16 +151,12 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
-            if owned.must_start_over {
-                owned.partition.on(now, Event::StartOver, &mut effects);
-                self.perform(owned, &mut effects);
-                return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
-            }
             owned.partition.on(now, Event::LeaderAnswered { log_start: sent.log_start }, &mut effects);
-            if effects.truncate_to.is_some() || effects.start_over_at.is_some() {
+            if effects.start_over_at.is_some() {
                 self.perform(owned, &mut effects);
                 if owned.partition.log_end() != sent.offset || !owned.partition.matches_leader() {
-                    return Ok((Err(FollowError::OutOfDate), self.publish(owned, &effects), 0));
+                    let error = if owned.lacks_room { FollowError::DiskFull } else { FollowError::OutOfDate };
+                    return Ok((Err(error), self.publish(owned, &effects), 0));
                 }
             }
             let written = self.write_batches(owned, &parsed, sent, &mut effects);
@@ -218,7 +214,7 @@ impl Replica {
     }
 
     /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
-    /// `MovedToRemote`, `HolesDiffer`).
+    /// `MovedToRemote`).
     ///
     /// `is_replaced` is asked under the partition's lock. It tells whether another fetcher has taken over,
     /// whose acknowledged records a late truncation would remove.
@@ -236,16 +232,14 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
             let mut effects = Effects::default();
-            let end = owned.partition.position().log_end;
             owned.partition.on(self.clock.ticks(), event, &mut effects);
-            if let Some(hole) = owned.partition.loss().and_then(|loss| loss.hole).filter(|hole| *hole < end) {
-                self.took_hole(owned, hole);
-            }
             self.perform(owned, &mut effects);
-            Ok((owned.partition.position(), self.publish(owned, &effects)))
+            let position =
+                if owned.lacks_room { Err(FollowError::DiskFull) } else { Ok(owned.partition.position()) };
+            Ok((position, self.publish(owned, &effects)))
         })?;
         self.wake(wakeup);
-        if self.is_offline() { Err(FollowError::Offline) } else { Ok(position) }
+        if self.is_offline() { Err(FollowError::Offline) } else { position }
     }
 
     fn write_batches(

@@ -111,7 +111,7 @@ impl FutureLog {
             }
             return None;
         }
-        // The copy's log start and history must survive a power cut before the old log goes.
+        // The copy's log start must survive a power cut before the old log goes.
         self.dir.check(self.dir.storage.sync_store())?;
         // If the old dir fails now, the log is complete in the new one.
         let aside = from.check(from.storage.put_aside(old));
@@ -161,7 +161,7 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
     Ok(bytes)
 }
 
-/// Copies the remaining batches of `old`, its leader epochs, history, high watermark and producers.
+/// Copies the remaining batches of `old`, its leader epochs, loss, high watermark and producers.
 fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyError> {
     let source = old.reader();
     while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
@@ -184,7 +184,7 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
         log.assign_epoch(epoch, start);
     }
     log.follow_start(&source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
-    log.set_holes(partition.holes(), true).map_err(CopyError::Write)?;
+    log.set_loss(partition.loss()).map_err(CopyError::Write)?;
     let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());
     for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(crate::producers::ABORTED_STEP)
     {
@@ -267,15 +267,16 @@ mod tests {
         let name = TopicPartition::new("t", 0);
         let mut log = here.storage.create_log(&name, TopicId::METADATA, Arc::default()).expect("created");
         let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");
-        append(&mut log, 0);
+        (0..2).for_each(|_| append(&mut log, 0));
+        log.advance_log_start(1, b"").expect("moved");
         // The last step then does nothing, as after a power cut just before it.
         there.storage.promote(&copy).expect("renamed");
         let before = there.storage.store().syncs();
         let partition =
-            Partition::new(1, Default::default(), (0, 1), 1, Default::default(), Default::default());
+            Partition::new(1, Default::default(), (1, 2), 2, Default::default(), Default::default());
         let future = FutureLog::new(Arc::clone(&there), copy);
         assert!(future.replace(&log, &here, &partition).is_some());
-        assert_eq!(future.reader.recovery_point(), 1);
-        assert_eq!(there.storage.store().syncs() - before, 1);
+        assert_eq!((future.reader.log_start(), future.reader.recovery_point()), (1, 2));
+        assert!(there.storage.store().syncs() > before, "the log start is not synced");
     }
 }

@@ -47,6 +47,8 @@ struct Changes {
     unstored: Vec<Arc<Replica>>,
     /// Elected replicas that may be behind the bucket.
     held: Vec<Held>,
+    /// New replicas with a loss.
+    broken: Vec<Arc<Replica>>,
     /// New partitions of existing topics.
     added: HashSet<TopicPartitionId>,
 }
@@ -245,6 +247,10 @@ impl Hosting {
         self.parts.registry.replace(hosted);
         // The start has found this damage while it read the producers.
         loaded.iter().for_each(|replica| replica.report_damage());
+        // A replica that was elected at once has ended its loss before the registry had it.
+        for replica in self.changes.broken.drain(..) {
+            replica.place().dir.loss_changed(replica.id());
+        }
     }
 
     /// Counts the logs of each dir, unless this change has created a log before.
@@ -274,6 +280,7 @@ impl Hosting {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
             let held = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
+            let held = held.filter(|replica| !self.salvage_if_elected(replica, assigned));
             let is_new = held.is_none();
             let replica = if assigned.is_replica(registry.node) {
                 held.or_else(|| self.create(topic, &traffic, number, assigned, &settings))
@@ -335,7 +342,11 @@ impl Hosting {
             owned.is_newcomer = assigned.newcomers().any(|one| one == node);
             owned.is_eligible = assigned.is_eligible(node);
         });
-        if leads {
+        let is_closed = before.has_loss && replica.place().reader.problem().is_some();
+        if leads && is_closed {
+            // The controller has not learned of the withdrawal yet, or the salvage has failed.
+            replica.on(Event::Follow { leader: NO_LEADER, leader_epoch });
+        } else if leads {
             let is_new = before.leader != assigned.leader;
             let term = self.term(replica, assigned, settings);
             if is_new && term.recovering && assigned.replicas.len() > 1 {
@@ -345,7 +356,8 @@ impl Hosting {
         } else {
             replica.on(Event::Follow { leader: assigned.leader, leader_epoch });
         }
-        if !assigned.has_leader() && assigned.replicas.len() > 1 && leader_epoch != before.leader_epoch {
+        let needs_report = assigned.replicas.len() > 1 || is_closed;
+        if !assigned.has_leader() && needs_report && leader_epoch != before.leader_epoch {
             self.changes.leaderless.push(replica.id());
         }
         let has_new_role =

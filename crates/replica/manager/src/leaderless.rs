@@ -13,7 +13,7 @@ use crate::{DiskState, registry::Registry};
 /// Time without a leader after which the log explains the wait, in ms.
 const WARN_AFTER_MS: i64 = 10_000;
 
-/// The partitions of this broker that have other replicas, but no leader.
+/// The partitions of this broker that have no leader, and other replicas or a closed log.
 pub(crate) struct Leaderless {
     registry: Arc<Registry>,
     waiting: Mutex<Waiting>,
@@ -73,12 +73,14 @@ impl Leaderless {
         let Some(partition) = image.partition(&replica.name.topic, replica.name.partition) else { return };
         let is_absent = |node: &&i32| image.broker(**node).is_none_or(|broker| !broker.is_active());
         let absent: Vec<_> = partition.replicas.iter().filter(is_absent).collect();
+        let problem = replica.place().reader.problem().map(|it| format!(" ({it} on this broker)"));
         tracing::warn!(
-            "Partitions without a leader: {}, such as {}. No available replica is known to have all committed \
+            "Partitions without a leader: {}, such as {}{}. No available replica is known to have all committed \
              records. Absent brokers: {absent:?}. Start them, or repair their log dirs. If that is impossible, \
-             `{UNCLEAN_ELECTION_COMMAND}` ends the wait, and gives up the records that no available replica has",
+             `{UNCLEAN_ELECTION_COMMAND}` elects the best available replica, and gives up the records that it lacks",
             reports.len(),
-            replica.name
+            replica.name,
+            problem.unwrap_or_default()
         );
     }
 }

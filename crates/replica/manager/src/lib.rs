@@ -11,7 +11,8 @@
 //! |---|---|
 //! | `registry` | finds replicas, and has the metadata image |
 //! | `hosting` | creates, changes and removes replicas when an image arrives |
-//! | `dirs`, `moves`, `assignments` | choose log dirs, move logs between them, report them to the controller |
+//! | `dirs`, `moves`, `assignments` | choose log dirs, move logs between them, report them to the controller
+//! |
 //! | `in_sync` | proposes in-sync sets to the controller |
 //! | `fetcher` | follows leaders |
 //! | `mirrored` | appends the batches that a mirror has copied from another cluster |
@@ -45,10 +46,8 @@ mod follow;
 mod followed;
 mod future;
 mod hang;
-mod holes;
 mod hosting;
 mod in_sync;
-mod kept;
 mod leaderless;
 mod load;
 mod manager;
@@ -60,6 +59,7 @@ mod parts;
 mod poll;
 mod producers;
 mod read;
+mod refills;
 mod registry;
 mod remote;
 mod repair;
@@ -93,8 +93,8 @@ pub use mirrored::{CopyError, LogEnd};
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{
-    AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, HOLES_TAG, Holes, IsrAnswer, IsrProposal,
-    Marker, Origin, ProducerState, RemoteReplica, TransactionEnd, View, marker,
+    AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
+    ProducerState, RemoteReplica, TransactionEnd, View, marker,
     recovery::{REPORTS_TAG, encode_reports},
     standing::{ReachReport, STANDING_TAG, is_left_out},
 };

@@ -64,15 +64,7 @@ pub(crate) fn load(
     for (number, storage) in storages.into_iter().enumerate() {
         let dir = Arc::new(Dir::open(number, storage, options, alarm)?);
         dirs.push(Arc::clone(&dir));
-        let finder = Finder {
-            config: log_config(&options.config.topic_defaults, 0),
-            found: Arc::default(),
-            futures: Arc::default(),
-            damaged: Mutex::default(),
-            missing: Mutex::default(),
-            memory: Arc::clone(&memory),
-            holdings: Arc::clone(&holdings),
-        };
+        let finder = Finder::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
         if let Err(fault) = dir.storage.load(&finder) {
             failed += 1;
             if failed == count || fault.is_out_of_descriptors() {
@@ -115,6 +107,17 @@ pub(crate) fn load(
     Ok((dirs, logs))
 }
 
+/// Opens a closed log without its lost records, and logs the price.
+pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
+    let memory = StateMemory::new(MemoryPart::Producers, dir.producer_memory.limit());
+    let finder = Finder::new(Arc::clone(closed.config()), &memory, &Arc::default());
+    closed.salvage(finder.load_into(&finder.found), &mut |price| {
+        tracing::warn!("{} is salvaged after an unclean election, which {price}", closed.partition());
+        true
+    })?;
+    Ok(finder.found.lock().pop())
+}
+
 /// Collects the logs of one dir. Several threads call it at the same time.
 struct Finder {
     config: Arc<LogConfig>,
@@ -128,6 +131,18 @@ struct Finder {
 }
 
 impl Finder {
+    fn new(config: Arc<LogConfig>, memory: &Arc<StateMemory>, holdings: &Arc<Mutex<Vec<Holding>>>) -> Self {
+        Self {
+            config,
+            found: Arc::default(),
+            futures: Arc::default(),
+            damaged: Mutex::default(),
+            missing: Mutex::default(),
+            memory: Arc::clone(memory),
+            holdings: Arc::clone(holdings),
+        }
+    }
+
     fn load_into(&self, found: &Arc<Mutex<Vec<Found>>>) -> Box<dyn PartitionLoader> {
         Box::new(OneLog {
             config: Arc::clone(&self.config),

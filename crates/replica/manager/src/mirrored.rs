@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use ottla_records::{Batch, BatchBuilder, Stamped};
 use ottla_replica_core::{BatchInfo, CopiedLog, Effects, Marker, TransactionEnd, marker};
-use ottla_storage::{KeptSegments, Log};
+use ottla_storage::Log;
 use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::{DiskState, FrameRef, Replica, Ticket, replica::Locked};
@@ -108,16 +108,8 @@ impl Replica {
                 return Err(CopyError::OutOfDate);
             }
             let log = owned.log.as_ref().ok_or(CopyError::OutOfDate)?;
-            let mut kept = KeptSegments::new(log);
-            let added = self.place().dir.activity.run_long(|| kept.add(log, offset));
-            added.inspect_err(|fault| self.fail(fault)).map_err(|_| CopyError::Disk)?;
-            path = kept.path().to_owned();
-            owned.partition.list_cut(offset, effects);
-            if effects.store_holes {
-                self.perform(owned, effects);
-                let dir = &self.place().dir;
-                dir.check(dir.activity.run(|| dir.storage.sync_store())).ok_or(CopyError::Disk)?;
-            }
+            let kept = self.place().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
+            path = kept.inspect_err(|fault| self.fail(fault)).map_err(|_| CopyError::Disk)?;
             effects.truncate_to = Some(offset);
             self.perform(owned, effects);
             if owned.partition.log_end() == offset { Ok(()) } else { Err(CopyError::Disk) }

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_net::{Part, blocking::block_in_place_if};
-use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, Holes, View};
+use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, View};
 use ottla_storage::{self as storage, Lease, Slice};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;
@@ -68,8 +68,6 @@ pub struct Fetched {
     pub end: Offset,
     /// Set if the reader's log differs from this log after the given end. Then there are no records.
     pub diverging: Option<EpochEnd>,
-    /// The holes of this log, if the follower has others. Then there are no records.
-    pub holes: Option<Holes>,
     /// True if the response names the local log start. A repair needs it.
     pub names_local_start: bool,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`. As in Kafka, it
@@ -92,7 +90,6 @@ impl Fetched {
             bytes: 0,
             end: 0,
             diverging: None,
-            holes: None,
             names_local_start: false,
             aborted: None,
             is_loading: false,
@@ -103,7 +100,7 @@ impl Fetched {
     /// True if a long poll must end because of this partition: an error, or a diverging log.
     #[must_use]
     pub fn is_final(&self) -> bool {
-        self.error != ErrorCode::NONE || self.diverging.is_some() || self.holes.is_some()
+        self.error != ErrorCode::NONE || self.diverging.is_some()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Repairs the damaged replicas of one log dir. The rules are in `ottla_replica_core::repair`.
 
+mod serve;
 mod sources;
 
 use std::{
@@ -232,7 +233,7 @@ impl Repairs {
                     tracing::error!(
                         "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
                      again. Start the other replicas, or restore the file from a backup. To give up these records, \
-                     stop the broker and run `ottla storage check --cut {}`",
+                     stop the broker and run `ottla storage salvage {}`",
                         replica.name,
                         damage.offsets.start,
                         damage.offsets.end - 1,

@@ -58,8 +58,8 @@ pub(crate) struct Owned {
     pub(crate) bytes_since_snapshot: usize,
     /// The share of the producers in the node's memory.
     pub(crate) producer_memory: Holding,
-    /// True if the replica must give up all its records once a leader answers.
-    pub(crate) must_start_over: bool,
+    /// True if the log has said that the disk has no room for a refill.
+    pub(crate) lacks_room: bool,
     /// True if the producers were read without some damaged batches. They are read again after the repair.
     pub(crate) lacks_producers: bool,
 }
@@ -83,6 +83,7 @@ impl Owned {
 pub(crate) enum Withdrawal {
     Hang = 1,
     Repair = 2,
+    Loss = 4,
 }
 
 /// Location of a replica's log.
@@ -132,8 +133,6 @@ impl Replica {
         let view = View::of(&partition);
         let lacks_producers = !log.reader().damage().is_empty();
         let may_lack_aborts = AtomicBool::new(lacks_producers && partition.producers().has_transactions());
-        // The leader may have removed tombstones for records that this log still has.
-        let must_start_over = settings.cleanup_compact && view.has_loss && view.log_end > view.log_start;
         let mut producer_memory = dir.producer_memory.holding();
         producer_memory.set(partition.producers().memory());
         Arc::new(Self {
@@ -165,7 +164,7 @@ impl Replica {
                 is_eligible: false,
                 bytes_since_snapshot: 0,
                 producer_memory,
-                must_start_over,
+                lacks_room: false,
                 lacks_producers,
             }),
             view: Mutex::new(view),

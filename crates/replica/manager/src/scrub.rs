@@ -12,7 +12,7 @@ use ottla_storage::ScrubPosition;
 use ottla_types::{Millis, Offset, TopicPartition, millis};
 
 use self::awaited::AwaitedScrubs;
-use crate::{DiskState, dirs::Dir, parts::Parts, registry::Registry, repair::Repairs};
+use crate::{DiskState, dirs::Dir, parts::Parts, refills::Refills, registry::Registry, repair::Repairs};
 
 /// Time in ms after which the position is stored again.
 const SAVE_MS: i64 = 60_000;
@@ -32,6 +32,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
     let registry = Arc::clone(&parts.registry);
     let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
     let mut awaited = AwaitedScrubs::new(parts.clone(), Arc::clone(dir));
+    let mut refills = Refills::new(parts.clone(), Arc::clone(dir));
     dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
         let delay = millis(registry.config().dirs.log_initial_task_delay_ms);
         let mut due = registry.clock.monotonic().saturating_add(delay);
@@ -46,7 +47,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
                 _ => due.saturating_sub(registry.clock.monotonic()),
             };
             let next_step = awaited.run().map_or(next_step, |wait| wait.min(next_step));
-            let waits = repairs.run().into_iter().chain(own.kept.release(&registry));
+            let waits = repairs.run().into_iter().chain(refills.run());
             if !own.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
                 break;
             }

@@ -64,5 +64,5 @@ impl Replica {
 
 fn store(owned: &mut Owned) -> Result<(), Fault> {
     let Some(log) = &mut owned.log else { return Ok(()) };
-    crate::holes::store(log, &owned.partition)
+    log.set_loss(owned.partition.loss())
 }

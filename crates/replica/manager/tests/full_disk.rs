@@ -9,7 +9,7 @@ use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_records::BatchBuilder;
 use ottla_replica_core::FollowerFetch;
 use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager};
-use ottla_storage::Family;
+use ottla_storage::{Collect, Family, Loss};
 use ottla_types::Millis;
 use support::{Node, batch};
 
@@ -90,14 +90,23 @@ fn child_is_elected_on_a_full_disk() {
         return;
     }
     let node = Node::new();
-    let dir = node.open_dir();
-    let manager = node.start_on(dir.clone(), |_| {});
+    let manager = node.start();
     let replica = node.create_replicated(&manager, "a", &[1, 2]);
-    let fetch = |offset| FollowerFetch { broker: 2, broker_epoch: -1, offset, log_start: 0 };
+    let id = replica.id();
+    let elect = |leader| {
+        PartitionChangeRecord::default().with_topic_id(id.topic.0).with_partition_id(0).with_leader(leader)
+    };
     for _ in 0..2 {
         manager.append(&replica, &batch(1), &ONE).expect("appended");
     }
-    manager.follower_fetched(&replica, 0, fetch(1));
+    node.apply(&manager, elect(2));
+    drop(replica);
+    node.kill(manager);
+    lose_first_record(&node);
+
+    let dir = node.open_dir();
+    let manager = node.start_on(dir.clone(), |_| {});
+    let replica = node.create_replicated(&manager, "a", &[1, 2]);
     // The upkeep thread would free the reserve.
     manager.halt();
     write_other_file(&node, u64::MAX);
@@ -108,15 +117,26 @@ fn child_is_elected_on_a_full_disk() {
     };
     while fill_store().is_ok() {}
 
-    for leader in [2, 1] {
-        let change = PartitionChangeRecord::default().with_topic_id(replica.id().topic.0);
-        node.apply(&manager, change.with_partition_id(0).with_leader(leader));
-    }
-    manager.follower_fetched(&replica, 2, fetch(2));
+    node.apply(&manager, elect(1));
+    manager.follower_fetched(
+        &replica,
+        2,
+        FollowerFetch { broker: 2, broker_epoch: -1, offset: 2, log_start: 1 },
+    );
     assert_eq!((replica.view().is_leader, replica.view().high_watermark), (true, 1));
     fs::remove_file(node.path().join("other")).expect("removes");
     manager.upkeep(Millis(10_000));
     assert_eq!(replica.view().high_watermark, 2);
+}
+
+/// Gives the only log of a stopped node a loss, which an election must remove from the store.
+fn lose_first_record(node: &Node) {
+    let dir = node.open_dir();
+    let collect = Collect::default();
+    dir.load(&collect).expect("loads");
+    let mut log = collect.into_logs().remove(0);
+    log.advance_log_start(1, b"").expect("moves");
+    log.set_loss(Some(Loss::Start { former_start: 0 })).expect("stores");
 }
 
 #[test]

@@ -3,15 +3,11 @@
 //! A cursor lasts until the first error of any kind. Its successor compares both logs again: first their
 //! leader epochs, then the last common batch. Sources without topic ids or real epochs need the second step.
 
-mod gaps;
-
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
-use ottla_replica_core::{CopiedLog, EpochEnd, Holes};
+use ottla_replica_core::{CopiedLog, EpochEnd};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-pub use self::gaps::GapSearch;
-use self::gaps::{Gap, is_substitute};
 use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};
 
 /// Position of the format's number in a batch of any format.
@@ -80,8 +76,6 @@ pub struct Cursor {
     last_epoch: LeaderEpoch,
     last_timestamp: Option<Millis>,
     source_end: Offset,
-    /// The gaps that the source has not confirmed yet. Each needs one response, after the comparison.
-    gaps: Vec<Gap>,
     /// The last common batch, until the source has sent it again.
     to_compare: Option<BatchHeader>,
     /// The problem that stands once that batch is equal.
@@ -100,7 +94,6 @@ impl Cursor {
     pub fn align(
         terms: Terms,
         local: &CopiedLog,
-        gaps: &GapSearch,
         source: &SourceLog,
         batch_at: &BatchAt<'_>,
     ) -> Result<Self, Problem> {
@@ -132,7 +125,6 @@ impl Cursor {
             last_epoch: if has_own_epoch { -1 } else { last_epoch },
             last_timestamp: last.map(|last| Millis(last.max_timestamp)),
             source_end: source.end,
-            gaps: gaps.within(&terms, local, &(source.start..fork)),
             to_compare,
             divergence,
             may_restart: may_restart(&terms, local, source)? || has_own_epoch,
@@ -151,10 +143,7 @@ impl Cursor {
 
     /// Returns the offset for the next fetch.
     pub fn fetch_offset(&self) -> Offset {
-        match self.to_compare {
-            Some(last) => last.last_offset(),
-            None => self.gaps.last().map_or(self.next, |gap| gap.offsets.start),
-        }
+        self.to_compare.map_or(self.next, |last| last.last_offset())
     }
 
     /// Returns the end that the local log must have.
@@ -170,9 +159,6 @@ impl Cursor {
         progress: &mut Progress,
         now: Millis,
     ) -> Accepted {
-        if self.to_compare.is_none() && !self.gaps.is_empty() {
-            return Accepted { problem: self.check_gap(records), ..Accepted::default() };
-        }
         self.source_end = source_end.clamp(0, MAX_OFFSET);
         progress.last_timestamp = self.last_timestamp;
         if self.may_restart {
@@ -206,26 +192,9 @@ impl Cursor {
         let may_fail_again = progress.problem.as_ref().is_some_and(Problem::is_failure)
             && self.log_end == self.first_end
             && self.log_end < self.source_end;
-        if self.gaps.is_empty() && self.to_compare.is_none() && !may_fail_again {
+        if self.to_compare.is_none() && !may_fail_again {
             progress.last_timestamp = self.last_timestamp;
             progress.reached(self.log_end, self.source_end.max(self.log_end), now);
-        }
-    }
-
-    fn check_gap(&mut self, records: &Bytes) -> Option<Problem> {
-        let first = batches_lenient(records.clone()).next()?;
-        let mut gap = self.gaps.pop()?;
-        match first {
-            Ok(batch) if gap.offsets.contains(&batch.header.base_offset) && is_substitute(&batch.header) => {
-                // The source's hole may end before ours.
-                gap.offsets.start = batch.header.base_offset + 1;
-                if !gap.offsets.is_empty() {
-                    self.gaps.push(gap);
-                }
-                None
-            }
-            Ok(batch) => (batch.header.base_offset < gap.offsets.end).then_some(gap.problem),
-            Err(error) => Some(Problem::Damaged(gap.offsets.start, error.to_string())),
         }
     }
 
@@ -237,13 +206,10 @@ impl Cursor {
             let checked = batch.and_then(|it| it.verify_crc().and_then(|()| it.compression()).map(|_| it));
             let batch = checked.map_err(|error| Problem::Damaged(self.fetch_offset(), error.to_string()))?;
             let header = &batch.header;
-            if let Some(last) = self.to_compare.take() {
-                let is_common = self.compare(&last, header)?;
-                if !self.gaps.is_empty() {
-                    break;
-                } else if is_common {
-                    continue;
-                }
+            if let Some(last) = self.to_compare.take()
+                && self.compare(&last, header)?
+            {
+                continue;
             }
             if let Err(reason) = self.check_order(header, self.may_restart && batches.is_empty()) {
                 // No checksum covers offset and epoch, so the previous batch may be the damaged one.
@@ -272,10 +238,7 @@ impl Cursor {
         // Compaction removes records, or notes a deadline. A backup also removes the producer.
         let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
         let is_rewritten = is_compacted && shape(ours) != shape(theirs);
-        // A substitute stands for any batch. The search for gaps reports it if the source has the original.
-        let is_known_gap = !self.gaps.is_empty() || self.terms.may_skip(ours.next_offset());
-        let is_replaced = is_substitute(ours) && ours.last_offset() == theirs.last_offset() && is_known_gap;
-        let is_same = is_replaced || place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
+        let is_same = place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
         let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
         if !is_same && !is_removed {
             return Err(Problem::Differs(ours.next_offset()));
@@ -344,16 +307,12 @@ fn check_comparable(
 /// True if the log may be replaced by one that begins at the source's start.
 fn may_restart(terms: &Terms, local: &CopiedLog, source: &SourceLog) -> Result<bool, Problem> {
     let is_blank = local.start == local.end && local.epochs.latest().is_none();
-    let is_given_up = terms.follows_deletions
-        && matches!(terms.consent, Some(Consent::Truncate { offset, .. }) if offset == local.end);
-    // Otherwise a hole may have emptied the log.
-    let is_new = is_blank && (is_given_up || local.holes.epoch() == Holes::NO_EPOCH);
-    if is_new || source.start <= local.end {
+    if is_blank || source.start <= local.end {
         Ok(is_blank)
     } else if local.has_open_transactions && !terms.follows_deletions {
         Err(Problem::LostOutcome(local.end))
     } else if terms.may_skip(local.end + 1) {
-        Ok(is_blank || terms.follows_deletions)
+        Ok(terms.follows_deletions)
     } else {
         Err(Problem::Expired { end: local.end, start: source.start })
     }

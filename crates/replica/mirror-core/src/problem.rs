@@ -43,18 +43,6 @@ pub enum Problem {
     )]
     Diverged { fork: Offset, end: Offset, epoch: LeaderEpoch },
     #[error(
-        "this cluster has lost records at offset {fork} that the source has. With --recover --truncate, the \
-         {} offsets from there on move into files, and are copied again if the source has them. Or keep \
-         the gap with --recover --skip",
-        end - fork
-    )]
-    Hole { fork: Offset, end: Offset, epoch: LeaderEpoch },
-    #[error(
-        "this cluster may have lost records at offset {fork} that the source has. Its log is compacted or in \
-         the bucket, so it cannot be checked or repaired. {COPY_ANEW}. Or accept that with --recover --skip"
-    )]
-    SettledHole { fork: Offset, end: Offset },
-    #[error(
         "the source has deleted all offsets before {start}, so the mirror cannot check whether it ever had the \
          {} records from offset {fork} on. Keep them with --stop. Or continue at {start}: move them into \
          files with --recover --truncate{}",
@@ -127,9 +115,7 @@ impl Problem {
     pub fn fork(&self) -> Option<Offset> {
         match *self {
             Self::Recreated | Self::Differs(_) => Some(0),
-            Self::Settled(fork) | Self::SettledHole { fork, .. } | Self::SettledUncompared { fork, .. } => {
-                Some(fork)
-            }
+            Self::Settled(fork) | Self::SettledUncompared { fork, .. } => Some(fork),
             _ => Some(self.cut()?.start),
         }
     }
@@ -137,9 +123,9 @@ impl Problem {
     /// Returns the consent of `--recover --truncate`, if the partition would go on with it.
     pub fn consent_to_truncate(&self) -> Option<Consent> {
         match *self {
-            Self::Diverged { fork, epoch, .. }
-            | Self::Hole { fork, epoch, .. }
-            | Self::Uncompared { fork, epoch, .. } => Some(Consent::Truncate { offset: fork, epoch }),
+            Self::Diverged { fork, epoch, .. } | Self::Uncompared { fork, epoch, .. } => {
+                Some(Consent::Truncate { offset: fork, epoch })
+            }
             _ => None,
         }
     }
@@ -152,9 +138,7 @@ impl Problem {
             Self::Expired { start: to, .. }
             | Self::Uncompared { start: to, .. }
             | Self::SettledUncompared { start: to, .. }
-            | Self::Compacted { source_end: to, .. }
-            | Self::Hole { end: to, .. }
-            | Self::SettledHole { end: to, .. } => Some(Consent::Skip(to)),
+            | Self::Compacted { source_end: to, .. } => Some(Consent::Skip(to)),
             _ => None,
         }
     }
@@ -164,7 +148,6 @@ impl Problem {
     pub fn settled(self) -> Self {
         match self {
             Self::Diverged { fork, .. } => Self::Settled(fork),
-            Self::Hole { fork, end, .. } => Self::SettledHole { fork, end },
             Self::Uncompared { fork, end, start, .. } if start < end => Self::Settled(fork),
             Self::Uncompared { fork, end, start, .. } => Self::SettledUncompared { fork, end, start },
             other => other,
@@ -174,9 +157,7 @@ impl Problem {
     /// Returns the offsets at the end of the local log whose removal would end this problem.
     pub fn cut(&self) -> Option<Range<Offset>> {
         match *self {
-            Self::Diverged { fork, end, .. }
-            | Self::Hole { fork, end, .. }
-            | Self::Uncompared { fork, end, .. } => Some(fork..end),
+            Self::Diverged { fork, end, .. } | Self::Uncompared { fork, end, .. } => Some(fork..end),
             _ => None,
         }
     }

@@ -15,12 +15,9 @@ use std::{
 use ottla_client::Address;
 use ottla_codec::messages::{FetchResponse, fetch_response::PartitionData};
 use ottla_config::MemoryPart;
-use ottla_mirror_core::{Cursor, GapSearch, Problem, Terms};
+use ottla_mirror_core::{Cursor, Problem, Terms};
 use ottla_net::{blocking::block_in_place_if, peer::Peer};
-use ottla_replica_core::{
-    Holes,
-    fetcher::{Core, Limits, Position, SessionRequest, Step, Verdict},
-};
+use ottla_replica_core::fetcher::{Core, Limits, Position, SessionRequest, Step, Verdict};
 use ottla_replica_manager::{FrameRef, LogEnd};
 use ottla_types::{
     Backoff, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId, millis,
@@ -59,11 +56,7 @@ pub(crate) struct Job {
     pub(crate) source_epoch: LeaderEpoch,
 }
 
-impl Job {
-    fn has_same_leader(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.led, &other.led) && self.terms.leader_epoch == other.terms.leader_epoch
-    }
-}
+impl Job {}
 
 impl PartialEq for Job {
     fn eq(&self, other: &Self) -> bool {
@@ -87,8 +80,6 @@ pub(crate) struct Jobs {
 struct Entry {
     job: Job,
     cursor: Option<Cursor>,
-    /// `None` before the first comparison.
-    gaps: Option<GapSearch>,
     source_start: Offset,
     backoff: Backoff,
 }
@@ -112,7 +103,7 @@ pub(crate) struct Fetcher {
 
 fn position(cursor: &Cursor) -> Position {
     let log_end = cursor.fetch_offset();
-    Position { log_start: -1, log_end, last_epoch: -1, has_hole: false, hole_epoch: Holes::NO_EPOCH }
+    Position { log_start: -1, log_end, last_epoch: -1, must_refill: false }
 }
 
 impl Fetcher {
@@ -178,15 +169,12 @@ impl Fetcher {
         self.names = Names::of(&jobs.partitions);
         for job in jobs.partitions {
             let key = job.led.replica.id();
-            let mut old = former.remove(&key);
-            let entry = old.take_if(|old| old.job == job).unwrap_or_else(|| {
-                // The search may have read a large log. A consent must not wait for another one.
-                let gaps = old.filter(|old| old.job.has_same_leader(&job)).and_then(|old| old.gaps);
+            let entry = former.remove(&key).filter(|old| old.job == job).unwrap_or_else(|| {
                 job.led.progress.lock().problem.get_or_insert(Problem::Unchecked);
                 job.led.aborted.lock().clear();
                 self.core.remove(&key);
                 self.unaligned.insert(key, now);
-                Entry { job, cursor: None, gaps, source_start: 0, backoff: RETRY }
+                Entry { job, cursor: None, source_start: 0, backoff: RETRY }
             });
             self.entries.insert(key, entry);
         }

@@ -37,7 +37,6 @@ fn partitions(name: usize, numbers: Range<i32>) -> Vec<Wanted> {
         max_bytes: 100,
         current_leader_epoch: -1,
         last_fetched_epoch: -1,
-        hole_epoch: None,
         log_start: -1,
     };
     numbers.map(wanted).collect()

@@ -62,8 +62,6 @@ pub(crate) struct Wanted {
     pub(crate) current_leader_epoch: LeaderEpoch,
     /// Epoch of the client's last record; -1 for none.
     pub(crate) last_fetched_epoch: LeaderEpoch,
-    /// Epoch of the follower's holes, if it asks for their comparison.
-    pub(crate) hole_epoch: Option<LeaderEpoch>,
     /// Start of the follower's log; -1 for consumers.
     pub(crate) log_start: Offset,
 }

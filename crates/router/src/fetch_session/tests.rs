@@ -176,7 +176,6 @@ impl Runner for Client {
                         max_bytes: 100,
                         current_leader_epoch: -1,
                         last_fetched_epoch: -1,
-                        hole_epoch: None,
                         log_start: -1,
                     });
                 }

@@ -16,6 +16,11 @@ pub enum Storage {
     ///
     /// Exits with 1 if damage is left. A running broker repairs damage by itself from a healthy replica.
     Check(CheckArgs),
+    /// Gives up missing and damaged records in a log directory of a stopped broker
+    ///
+    /// Shows what each log loses, and asks before it changes anything. Use it only if no other replica and no
+    /// backup has the records. Exits with 1 if a log still needs a salvage.
+    Salvage(SalvageArgs),
     /// Makes the first node of a new cluster from the bucket of tiered storage
     ///
     /// Takes the place of format. Needs empty log directories. The new cluster becomes the bucket's owner.
@@ -45,11 +50,19 @@ pub struct CheckArgs {
     /// The log directory
     #[arg(value_name = "LOG_DIR")]
     pub dir: PathBuf,
-    /// Asks for each damaged segment whether to give up its damaged records
-    #[arg(long)]
-    pub cut: bool,
+}
+
+/// Arguments of `salvage`.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub struct SalvageArgs {
+    /// The log directory
+    #[arg(value_name = "LOG_DIR")]
+    pub dir: PathBuf,
+    /// The partitions, such as orders-0. Without any, all closed or damaged logs of the directory
+    #[arg(value_name = "PARTITION")]
+    pub partitions: Vec<String>,
     /// Answers all questions with yes
-    #[arg(short, long, requires = "cut")]
+    #[arg(short, long)]
     pub yes: bool,
 }
 

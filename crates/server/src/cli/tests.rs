@@ -86,7 +86,8 @@ fn names_wrong_arguments() {
         ("ottla storage format -t a -c b -x", "unexpected argument '-x'"),
         ("ottla storage restore --dry-rn", "a similar argument exists: '--dry-run'"),
         ("ottla storage random-uuid x", "unexpected argument 'x'"),
-        ("ottla storage check d -y", "not provided:\n  --cut"),
+        ("ottla storage check d --cut", "unexpected argument '--cut'"),
+        ("ottla storage salvage -y", "not provided:\n  <LOG_DIR>"),
         ("ottla storage info", "not provided:\n  --config"),
     ];
     for (line, message) in cases {

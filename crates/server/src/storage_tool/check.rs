@@ -1,4 +1,4 @@
-//! `ottla storage check`: verifies all logs of a stopped broker, and cuts out damage on request.
+//! `ottla storage check`: verifies all logs of a stopped broker.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_storage::{Collect, Damage, DirOptions, Fault, Loader, Log, LogDir, MissingLog, PartitionLoader};
 use ottla_types::{Clock, TopicId, TopicPartition};
@@ -39,56 +39,63 @@ impl Loader for Found {
     }
 }
 
-/// Runs the command. The exit code is 0 if no damage is left, and 1 otherwise.
+/// Runs the command. The exit code is 0 if there is no damage, and 1 otherwise.
 pub fn run(args: &CheckArgs, clock: Arc<dyn Clock>) -> ExitCode {
-    // Opening a log may cut off a torn end, which the operator must hear of.
-    drop(crate::logging::start(&[("OTTLA_LOG".into(), "warn".into())], Arc::clone(&clock)));
-    match check(args, clock) {
-        Ok(0) => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::FAILURE,
-        Err(problem) => ottla_tools::print("", &format!("{problem}\n"), 1),
-    }
+    with_logs(&args.dir, clock, |logs, mut problems| {
+        verify_all(logs, &mut problems)?;
+        problems.extend(logs.iter().flat_map(problems_of));
+        problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
+        let bytes: u64 = logs.iter().map(|log| log.reader().size()).sum();
+        let count = logs.len();
+        let left = problems.len();
+        writeln!(io::stdout(), "Logs checked: {count}, with {bytes} bytes. Problems left: {left}")?;
+        if logs.iter().any(|log| log.is_closed() || !log.reader().damage().is_empty()) {
+            let hint = "A running broker copies these records from other replicas. If there is no healthy copy, \
+                        restore the files from a backup, or give the records up with `ottla storage salvage`";
+            writeln!(io::stdout(), "{hint}")?;
+        }
+        Ok(left == 0)
+    })
 }
 
-/// Returns the number of problems that are left.
-fn check(args: &CheckArgs, clock: Arc<dyn Clock>) -> Result<usize> {
-    let dir = open(&args.dir, clock)?;
-    let found = Found::default();
-    let removed = dir.load(&found)?.truncated_bytes;
-    let mut problems = found.problems.into_inner();
-    let mut logs = found.logs.into_logs();
-    if removed > 0 {
-        problems.push(format!("Removed {removed} bytes of damaged log ends after a crash, as a start does"));
-    }
-    let total = logs.iter().map(|log| log.reader().size()).sum();
-    let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta} left")?;
-    let bar = ProgressBar::new(total).with_style(style);
-    logs.iter().for_each(|log| verify(log, &bar, &mut problems));
-    bar.finish_and_clear();
-
-    let mut left = problems.len();
-    let count = logs.len();
-    problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
-    for log in &mut logs {
-        for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {
-            left += if offer_to_cut(log, ranges, args)? { 0 } else { ranges.len() };
+/// Opens the logs of a stopped broker for `work`, which also gets texts about the logs that cannot be opened.
+/// The exit code is 0 if `work` returns true.
+pub(super) fn with_logs(
+    path: &Path,
+    clock: Arc<dyn Clock>,
+    work: impl FnOnce(&mut Vec<Log>, Vec<String>) -> Result<bool>,
+) -> ExitCode {
+    // Opening a log may cut off a torn end, which the operator must hear of.
+    drop(crate::logging::start(&[("OTTLA_LOG".into(), "warn".into())], Arc::clone(&clock)));
+    let run = || {
+        let dir = open(path, clock)?;
+        let found = Found::default();
+        let removed = dir.load(&found)?.truncated_bytes;
+        let mut problems = found.problems.into_inner();
+        if removed > 0 {
+            problems
+                .push(format!("Removed {removed} bytes of damaged log ends after a crash, as a start does"));
         }
-    }
-    let was_clean = dir.was_clean();
-    let epoch = dir.previous_broker_epoch();
-    let has_loss = !problems.is_empty();
-    logs.into_iter().try_for_each(Log::close)?;
-    if was_clean {
+        let is_whole = problems.is_empty();
+        let mut logs = found.logs.into_logs();
+        let result = work(&mut logs, problems);
         // The epoch promises the controller that no record is missing.
-        dir.close(if has_loss { -1 } else { epoch.unwrap_or(-1) })?;
+        let epoch = if is_whole && logs.iter().all(|it| it.loss().is_none()) {
+            dir.previous_broker_epoch()
+        } else {
+            None
+        };
+        logs.into_iter().try_for_each(Log::close)?;
+        if dir.was_clean() {
+            dir.close(epoch.unwrap_or(-1))?;
+        }
+        result
+    };
+    match run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(problem) => ottla_tools::print("", &format!("{problem}\n"), 1),
     }
-    writeln!(io::stdout(), "Logs checked: {count}, with {total} bytes. Problems left: {left}")?;
-    if left > problems.len() && !args.cut {
-        let hint =
-            "A running broker copies damaged records from other replicas. Without a healthy copy, use --cut";
-        writeln!(io::stdout(), "{hint}")?;
-    }
-    Ok(left)
 }
 
 fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
@@ -97,7 +104,7 @@ fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
     let owner = fs::metadata(path.join(".lock")).map_or(0, |lock| lock.uid());
     ensure!(
         !user.is_root() || owner == 0,
-        "The broker of {shown} could not open files that root writes. Run the check with `sudo -u '#{owner}'`"
+        "The broker of {shown} could not open files that root writes. Run the command with `sudo -u '#{owner}'`"
     );
     match LogDir::open(path, DirOptions::default(), clock) {
         Err(Fault::NotFormatted { .. }) => {
@@ -108,15 +115,19 @@ fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
     }
 }
 
-/// Verifies a log. Adds the problems that cannot be cut out.
+/// Verifies all batches, and shows the progress. Adds the problems that [`problems_of`] does not show.
+pub(super) fn verify_all(logs: &[Log], problems: &mut Vec<String>) -> Result<()> {
+    let style = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta} left")?;
+    let bar = ProgressBar::new(logs.iter().map(|log| log.reader().size()).sum()).with_style(style);
+    logs.iter().for_each(|log| verify(log, &bar, problems));
+    bar.finish_and_clear();
+    Ok(())
+}
+
 fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
     let reader = log.reader();
     let name = log.partition();
     let mut buffer = Vec::new();
-    if log.loss().is_some() {
-        problems
-            .push(format!("{name} has lost records. Its broker fetches them from another replica if it can"));
-    }
     let mut next = Some(0);
     while let Some(from) = next {
         next = match reader.scrub(from, &mut buffer) {
@@ -131,37 +142,24 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
     }
 }
 
-/// Prints the damaged ranges of one segment, and cuts them out if the operator agrees. Returns true if they
-/// are gone.
-fn offer_to_cut(log: &mut Log, ranges: &[Damage], args: &CheckArgs) -> Result<bool> {
-    let name = log.partition().clone();
-    let path = log.reader().segment_path(ranges[0].segment);
-    for Damage { bytes, offsets, .. } in ranges {
-        let first = offsets.start;
-        let last = offsets.end - 1;
-        let file = path.display();
-        let place = format!("bytes {} to {}", bytes.start, bytes.end - 1);
-        writeln!(
-            io::stdout(),
-            "{name} is damaged: offsets {first} to {last} cannot be read from {file} ({place})"
-        )?;
-    }
-    if !args.cut
-        || !(args.yes || ask("Cut them out? Their records are lost, unless another replica has them.")?)
-    {
-        return Ok(false);
-    }
-    log.cut_out(ranges)
-        .map_err(|fault| anyhow!("Cannot cut the damage out of {}: {fault}", path.display()))?;
-    writeln!(io::stdout(), "{name}: cut the damage out of {}", path.display())?;
-    Ok(true)
-}
-
-fn ask(question: &str) -> io::Result<bool> {
-    write!(io::stderr(), "{question} [y/N] ")?;
-    let mut answer = String::new();
-    if io::stdin().read_line(&mut answer)? == 0 {
-        writeln!(io::stderr(), "no answer. In a script, use --yes")?;
-    }
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+/// Returns texts about the loss and the known damage of a log.
+fn problems_of(log: &Log) -> Vec<String> {
+    let name = log.partition();
+    let reader = log.reader();
+    let loss = log.loss().map(|loss| match reader.problem() {
+        Some(problem) => format!("{name} has lost records, and is closed: {problem}"),
+        None if loss.gap().is_some() => format!("{name} has lost records, and is salvaged"),
+        None => format!("{name} has lost records. Its broker fetches them from another replica if it can"),
+    });
+    let damage = reader.damage().into_iter().map(|Damage { segment, bytes, offsets }| {
+        format!(
+            "{name} is damaged: offsets {} to {} cannot be read from {} (bytes {} to {})",
+            offsets.start,
+            offsets.end - 1,
+            reader.segment_path(segment).display(),
+            bytes.start,
+            bytes.end - 1
+        )
+    });
+    loss.into_iter().chain(damage).collect()
 }

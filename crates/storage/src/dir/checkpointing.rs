@@ -53,7 +53,7 @@ impl LogDir {
                 let state = reader.state.read();
                 if !self.shared.has_room_for_producers(state.snapshots.unstored_bytes()) {
                     reader.mark_dirty();
-                } else if !reader.is_removed() {
+                } else if !reader.is_removed() && state.closed.is_none() {
                     described.push((reader, checkpoint::describe(reader, &state, &mut changes)));
                 }
                 if changes.size_in_bytes() >= STEP {
@@ -62,7 +62,9 @@ impl LogDir {
             }
             report.logs += described.len();
             report.bytes += changes.size_in_bytes();
-            if let Err(fault) = changes.commit() {
+            // A start expects a checkpoint if it finds `leader-epoch-checkpoint`, even after a power cut.
+            let has_new_epochs = described.iter().any(|(reader, _)| reader.state.read().epochs_changed);
+            if let Err(fault) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
                 for reader in before {
                     reader.clear_dirty();
                     reader.mark_dirty();
@@ -89,8 +91,8 @@ impl LogDir {
         in_parallel(logs, tiered.min(self.max_threads()), write).into_iter().collect()
     }
 
-    /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start). One sync serves all logs.
-    /// Costs nothing without such changes.
+    /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start). One sync serves all
+    /// logs. Costs nothing without such changes.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.

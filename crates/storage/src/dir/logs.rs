@@ -11,13 +11,14 @@ use ottla_types::{TopicId, TopicPartition};
 use super::LogDir;
 use crate::{
     config::LogConfig,
+    examine::Place,
     fault::Fault,
     free::OpenFiles,
     leftovers,
     load::{LoadReport, PartitionLoader},
     log::Log,
     names::{self, Aside},
-    recover::{self, Place},
+    recover,
     state::State,
     text,
 };

@@ -2,14 +2,22 @@
 
 use std::{fs, path::PathBuf, sync::Arc};
 
-use ottla_replica_core::{Holes, recovery::Loss};
-use ottla_storage::{
-    Collect, DirOptions, KeptSegments, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader,
-};
-use ottla_types::{Offset, TopicId, TopicPartition};
+use bytes::Bytes;
+use ottla_replica_core::EpochEnd;
+use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, Loss, MissingLog, PartitionLoader};
+use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 
-use crate::support::{TestDir, partition, simple, topic_id};
+use crate::support::{
+    self, Recording, STORE, TestDir, contents, partition, read_all, salvage, simple, topic_id,
+};
+
+/// The loss after the removal of a segment, by its base offset.
+const REMOVALS: [(Offset, Loss); 3] = [
+    (0, Loss::Start { former_start: 0 }),
+    (3, Loss::Closed { end: 10, missing: 3 }),
+    (9, Loss::Closed { end: 9, missing: 0 }),
+];
 
 fn config() -> LogConfig {
     LogConfig { segment_bytes: 4000, ..LogConfig::default() }
@@ -49,50 +57,273 @@ fn damage(files: &TestDir, base: Offset, size: Option<u64>) {
     size.map_or_else(|| fs::remove_file(&path), cut).expect("damages");
 }
 
-#[test]
-fn reports_loss_at_every_start_when_a_file_is_damaged() {
-    for (base, size, end, hole) in [
-        (0, None, 10, Some(0)),
-        (3, None, 10, Some(3)),
-        (3, Some(0), 10, Some(3)),
-        (3, Some(1500), 10, Some(4)),
-        (9, None, 9, None),
-        (9, Some(100), 9, None),
-    ] {
-        let files = closed();
-        damage(&files, base, size);
-        for start in 0..3 {
-            let (dir, log) = reopen(&files);
-            let expected = (end, Some(Loss { synced: 10, hole }));
-            assert_eq!((log.log_end(), log.loss()), expected, "{base} {size:?}, start {start}");
-            if start == 1 {
-                log.close().expect("closes");
-                dir.close(-1).expect("closes");
-            }
+fn stop((dir, log): (LogDir, Log)) {
+    log.close().expect("closes");
+    dir.close(-1).expect("closes");
+}
+
+/// Returns the bytes that [`create`] has written for these offsets.
+fn written(offsets: impl Iterator<Item = Offset>) -> Vec<u8> {
+    offsets.flat_map(|at| simple(at, 1000).to_bytes()).collect()
+}
+
+fn put_back(files: &TestDir, base: Offset) {
+    fs::write(segment(files, base), written((base..10).take(3))).expect("writes");
+}
+
+fn check_whole(log: &Log) {
+    assert_eq!((log.log_start(), log.log_end(), log.loss()), (0, 10, None));
+    assert!(read_all(&log.reader(), 0, 1 << 20) == written(0..10));
+}
+
+/// Checks that the log stays closed and unchanged through kills, checkpoints and a clean stop.
+fn check_closed(files: &TestDir, loss: Loss) {
+    let before = files.log_files();
+    for start in 0..4 {
+        let (dir, log) = reopen(files);
+        assert_eq!((log.is_closed(), log.log_end(), log.loss()), (true, 0, Some(loss)), "start {start}");
+        if start == 1 {
+            dir.checkpoint().expect("checkpoints");
+            dir.write_kafka_checkpoints().expect("writes");
+        } else if start == 2 {
+            stop((dir, log));
         }
-        reopen(&files).1.set_loss(None).expect("stores");
-        assert_eq!(reopen(&files).1.loss(), None, "{base} {size:?}");
+        assert!(files.log_files() == before, "{loss:?}, start {start}");
     }
 }
 
 #[test]
+fn stays_closed_until_a_damaged_file_is_put_back() {
+    for (base, size, end, missing) in [
+        (0, Some(0), 10, 3),
+        (3, None, 10, 3),
+        (3, Some(0), 10, 3),
+        (3, Some(1500), 10, 2),
+        (9, None, 9, 0),
+        (9, Some(100), 9, 0),
+    ] {
+        let files = closed();
+        damage(&files, base, size);
+        check_closed(&files, Loss::Closed { end, missing });
+        put_back(&files, base);
+        check_whole(&reopen(&files).1);
+    }
+}
+
+#[test]
+fn starts_later_when_the_oldest_file_is_gone() {
+    let files = closed();
+    damage(&files, 0, None);
+    for start in 0..3 {
+        let (dir, log) = reopen(&files);
+        assert_eq!((log.log_start(), log.loss()), (3, Some(Loss::Start { former_start: 0 })));
+        assert!(read_all(&log.reader(), 3, 1 << 20) == written(3..10));
+        if start == 1 {
+            stop((dir, log));
+        }
+    }
+    reopen(&files).1.set_loss(None).expect("stores");
+    assert_eq!(reopen(&files).1.loss(), None);
+}
+
+#[test]
 fn reports_loss_when_the_topic_id_is_gone_too() {
-    for (base, hole) in [(0, Some(0)), (3, Some(3)), (9, None)] {
+    for (base, loss) in REMOVALS {
         let files = closed();
         damage(&files, base, None);
         fs::remove_file(files.path().join("topic-0/partition.metadata")).expect("removes");
-        assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole }));
+        assert_eq!(reopen(&files).1.loss(), Some(loss));
     }
 }
 
 #[test]
 fn reports_loss_when_the_store_is_gone_too() {
-    for (base, hole) in [(0, Some(0)), (3, Some(3)), (9, None)] {
+    for (base, loss) in REMOVALS {
         let files = closed();
         damage(&files, base, None);
-        fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
-        assert_eq!(reopen(&files).1.loss(), Some(Loss { synced: 10, hole }));
+        fs::remove_dir_all(files.path().join(STORE)).expect("removes");
+        assert_eq!(reopen(&files).1.loss(), Some(loss));
     }
+}
+
+#[test]
+fn stays_closed_when_it_has_no_checkpoint() {
+    for (base, loss) in REMOVALS.into_iter().filter(|(_, loss)| loss.is_closed()) {
+        let files = closed();
+        damage(&files, base, None);
+        fs::remove_dir_all(files.path().join(STORE)).expect("removes");
+        check_closed(&files, loss);
+        put_back(&files, base);
+        check_whole(&reopen(&files).1);
+    }
+}
+
+/// The file has all its offsets, but in batches of another size, as before a compaction.
+#[test]
+fn stays_closed_when_a_file_is_another_version() {
+    let files = closed();
+    let other: Vec<u8> = (3..6).flat_map(|at| simple(at, 1100).to_bytes()).collect();
+    fs::write(segment(&files, 3), other).expect("writes");
+    check_closed(&files, Loss::Closed { end: 10, missing: 0 });
+    let problem = reopen(&files).1.reader().problem().expect("is closed");
+    assert!(problem.starts_with("00000000000000000003.log is not the file"), "{problem}");
+    put_back(&files, 3);
+    check_whole(&reopen(&files).1);
+}
+
+#[test]
+fn changes_nothing_when_a_salvage_is_declined() {
+    let files = closed();
+    damage(&files, 3, Some(1500));
+    let before = files.log_files();
+    let (dir, log) = reopen(&files);
+    let collect = Collect::default();
+    let mut shown = String::new();
+    let salvaged = log.salvage(collect.begin(&partition(), topic_id()), &mut |price| {
+        shown = price.to_string();
+        false
+    });
+    assert!(!salvaged.expect("asks"));
+    assert_eq!(shown, "gives up the offsets 4 to 5");
+    assert!(log.is_closed() && collect.into_logs().is_empty());
+    stop((dir, log));
+    assert!(files.log_files() == before);
+    check_closed(&files, Loss::Closed { end: 10, missing: 2 });
+    put_back(&files, 3);
+    check_whole(&reopen(&files).1);
+}
+
+/// With the old snapshot, the retry of a lost batch would count as a duplicate.
+#[test]
+fn reads_the_producers_again_when_it_is_salvaged() {
+    // An empty batch at offset 3 fills the gap.
+    for (base, expected) in [(3, vec![0, 1, 2, 3, 6, 7, 8, 9]), (9, (0..9).collect())] {
+        let files = TestDir::new();
+        let (dir, mut log) = create(&files);
+        log.set_producer_snapshot(10, Bytes::from_static(b"ten"));
+        stop((dir, log));
+        damage(&files, base, None);
+        {
+            let (_dir, log) = reopen(&files);
+            let recording = Recording::default();
+            let loader = recording.begin(&partition(), topic_id());
+            assert!(log.salvage(loader, &mut |_| true).expect("salvages"));
+            let loaded = recording.loaded.lock().clone();
+            assert_eq!((loaded.restored, loaded.batches), (None, expected));
+        }
+        let (_dir, log, loaded) = support::load(&files, DirOptions::default());
+        assert_eq!(log.loss(), Some(Loss::Salvaged { former_start: None, gap: base }));
+        assert!(loaded.restored.is_none_or(|(_, snapshot)| snapshot.is_empty()));
+    }
+}
+
+#[test]
+fn begins_an_epoch_at_the_offset_of_a_restamp() {
+    // The gap, the middle of a segment, and the active segment.
+    for from in [3, 7, 9] {
+        let files = closed();
+        damage(&files, 3, None);
+        let check = |log: &Log| {
+            assert_eq!((log.log_end(), log.epochs()), (10, vec![(0, 0), (5, from)]));
+            let mut offsets = Vec::new();
+            for batch in log.reader().batches_from(0) {
+                let batch = batch.expect("reads");
+                let at = batch.header.base_offset;
+                assert_eq!(batch.header.partition_leader_epoch, if at < from { 0 } else { 5 }, "{at}");
+                assert!(at == 3 || batch.stamp(at, 0).to_bytes() == simple(at, 1000).to_bytes(), "{at}");
+                offsets.push(at);
+            }
+            assert_eq!(offsets, [0, 1, 2, 3, 6, 7, 8, 9]);
+        };
+        let (dir, mut log) = reopen(&files);
+        salvage(&mut log);
+        log.restamp(from, 5).expect("restamps");
+        check(&log);
+        drop((log, dir));
+        let opened = reopen(&files);
+        check(&opened.1);
+        stop(opened);
+        fs::remove_dir_all(files.path().join(STORE)).expect("removes");
+        check(&reopen(&files).1);
+    }
+}
+
+#[test]
+fn lists_an_old_log_until_it_is_deleted_or_kept() {
+    for is_deleted in [true, false] {
+        let files = closed();
+        damage(&files, 3, None);
+        let (dir, mut log) = reopen(&files);
+        let path = log.set_aside().expect("moves").expect("has files");
+        log.truncate_fully_and_start_at(0).expect("empties");
+        log.append(&[simple(0, 10)]).expect("appends");
+        drop((log, dir));
+
+        let (dir, log) = reopen(&files);
+        assert_eq!((log.is_closed(), log.log_end(), log.loss()), (false, 1, Some(Loss::End)));
+        let kept = contents(&path).into_iter().filter(|(name, _)| name.to_string_lossy().ends_with(".log"));
+        assert!(kept.flat_map(|(_, bytes)| bytes).eq(written((0..3).chain(6..10))));
+        let listed = dir.old_logs().expect("lists");
+        let [old] = &listed[..] else { panic!("found {listed:?}") };
+        let id = TopicPartitionId { topic: topic_id(), partition: 0 };
+        assert_eq!((&old.path, old.id, old.end), (&path, id, EpochEnd { epoch: 0, end_offset: 10 }));
+        let settled = if is_deleted { dir.delete_old_log(old) } else { old.keep() };
+        settled.expect("settles");
+        assert!(dir.old_logs().expect("lists").is_empty());
+        stop((dir, log));
+        drop(reopen(&files));
+        assert_eq!(files.strays(), if is_deleted { vec![] } else { vec![path] });
+    }
+}
+
+#[test]
+fn serves_the_oldest_files_when_they_are_put_back() {
+    let files = closed();
+    damage(&files, 0, None);
+    damage(&files, 3, None);
+    assert_eq!(reopen(&files).1.log_start(), 6);
+    for (base, loss) in [(3, Some(Loss::Start { former_start: 0 })), (0, None)] {
+        put_back(&files, base);
+        let (_dir, log) = reopen(&files);
+        assert_eq!((log.log_start(), log.loss()), (base, loss));
+        let [stray] = &files.strays()[..] else { panic!("found {:?}", files.strays()) };
+        assert!(contents(stray).into_values().eq([written(base..base + 3)]));
+        fs::remove_dir_all(stray).expect("removes");
+        assert!(read_all(&log.reader(), base, 1 << 20) == written(base..10));
+    }
+    let (_dir, log) = reopen(&files);
+    check_whole(&log);
+    assert_eq!((log.epochs(), files.strays()), (vec![(0, 0)], vec![]));
+}
+
+/// Puts a file back into a log that starts at offset 6. It must move to a `-stray` directory, and stay there.
+fn check_stray(files: &TestDir, base: Offset) {
+    put_back(files, base);
+    for _ in 0..2 {
+        let (_dir, log) = reopen(files);
+        assert_eq!((log.log_start(), log.log_end()), (6, 10));
+        let kept = files.strays().into_iter().flat_map(|stray| contents(&stray).into_values());
+        assert!(kept.eq([written(base..base + 3)]) && !segment(files, base).exists());
+    }
+}
+
+#[test]
+fn keeps_a_file_as_stray_when_it_does_not_reach_the_log() {
+    let files = closed();
+    damage(&files, 0, None);
+    damage(&files, 3, None);
+    drop(reopen(&files));
+    check_stray(&files, 0);
+}
+
+#[test]
+fn keeps_a_file_as_stray_when_it_was_deleted_on_purpose() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.advance_log_start(6, b"").expect("moves");
+    log.delete_below_start().expect("deletes");
+    stop((dir, log));
+    check_stray(&files, 3);
 }
 
 #[test]
@@ -102,7 +333,7 @@ fn reports_no_loss_when_a_start_without_store_dies() {
     log.advance_log_start(3, b"").expect("moves");
     log.delete_below_start().expect("deletes");
     drop((log, dir));
-    fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+    fs::remove_dir_all(files.path().join(STORE)).expect("removes");
     drop(files.open(DirOptions::default()));
     let (_dir, log) = reopen(&files);
     assert_eq!((log.log_start(), log.log_end(), log.loss()), (3, 10, None));
@@ -122,19 +353,35 @@ fn ends_at_a_gap_when_it_is_behind_the_recovery_point() {
     }
 }
 
+/// The first sync of a log also syncs its topic id, so a power cut before it can take both.
 #[test]
-fn reports_a_hole_when_there_is_no_checkpoint_yet() {
+fn ends_at_a_gap_when_a_power_cut_took_the_topic_id() {
     let files = TestDir::new();
-    drop(create(&files));
+    let (dir, log) = create(&files);
+    dir.checkpoint().expect("checkpoints");
+    drop((log, dir));
     damage(&files, 3, Some(0));
+    fs::write(files.path().join("topic-0/partition.metadata"), b"").expect("empties");
     let (_dir, log) = reopen(&files);
-    assert_eq!((log.log_end(), log.loss()), (10, Some(Loss { synced: 3, hole: Some(3) })));
+    assert_eq!((log.log_end(), log.loss()), (3, None));
+}
+
+#[test]
+fn ends_at_a_gap_when_there_is_no_checkpoint_yet() {
+    for size in [None, Some(0)] {
+        let files = TestDir::new();
+        drop(create(&files));
+        damage(&files, 3, size);
+        let (_dir, log) = reopen(&files);
+        assert_eq!((log.log_end(), log.loss()), (3, None));
+        assert!(!segment(&files, 6).exists() && !segment(&files, 9).exists());
+    }
 }
 
 #[test]
 fn forgets_broker_epoch_when_only_the_marker_is_left() {
     let files = closed();
-    fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+    fs::remove_dir_all(files.path().join(STORE)).expect("removes");
     fs::remove_file(files.path().join("recovery-point-offset-checkpoint")).expect("removes");
     assert_eq!(files.open(DirOptions::default()).previous_broker_epoch(), None);
 }
@@ -177,7 +424,7 @@ fn reports_a_removed_directory_until_it_is_forgotten() {
 fn serves_kept_batches_when_the_topic_is_the_same() {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
-    KeptSegments::new(&log).add(&log, 4).expect("keeps");
+    log.keep_segments(4..Offset::MAX).expect("keeps");
     log.truncate_to(4).expect("truncates");
     for offset in [4, 7] {
         assert_eq!(log.reader().read_unconfirmed(offset, 1), Some(simple(offset, 1000).to_bytes()));
@@ -189,31 +436,6 @@ fn serves_kept_batches_when_the_topic_is_the_same() {
 }
 
 #[test]
-fn keeps_offloaded_segment_when_the_bucket_may_lack_it() {
-    for (holes, stays) in [(Holes::default(), false), (Holes::decode(&[1; 13]).expect("one hole"), true)] {
-        let files = TestDir::new();
-        let (_dir, mut log) = create(&files);
-        log.set_holes(&holes, false).expect("stores");
-        let mut kept = KeptSegments::new(&log);
-        kept.add(&log, 4).expect("keeps");
-        log.offload(6, Default::default()).expect("offloads");
-        while kept.release_next(&log.reader(), Offset::MAX).expect("compares") {}
-        assert_eq!((kept.has_rest(), kept.remove_if_empty()), (stays, !stays));
-    }
-}
-
-#[test]
-fn keeps_all_segments_when_a_lost_one_is_restored() {
-    let files = closed();
-    let backup = fs::read(segment(&files, 3)).expect("reads");
-    damage(&files, 3, None);
-    drop(reopen(&files));
-    fs::write(segment(&files, 3), backup).expect("restores");
-    let (_dir, log) = reopen(&files);
-    assert_eq!(log.reader().batches_from(0).map_while(Result::ok).count(), 10);
-}
-
-#[test]
 fn prepends_again_when_a_crash_has_come_before_the_head() {
     let files = closed();
     for base in [0, 3] {
@@ -221,7 +443,7 @@ fn prepends_again_when_a_crash_has_come_before_the_head() {
     }
     for _ in 0..2 {
         let (_dir, mut log) = reopen(&files);
-        assert_eq!(log.loss().and_then(|loss| loss.hole), Some(0));
+        assert_eq!(log.loss(), Some(Loss::Start { former_start: 0 }));
         log.prepend(&[simple(4, 10), simple(5, 10)]).expect("prepends");
         assert_eq!(log.reader().batches_from(4).map_while(Result::ok).count(), 6);
     }
@@ -234,7 +456,7 @@ fn reports_no_loss_when_a_new_log_has_started_over() {
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
     log.truncate_fully_and_start_at(5).expect("empties");
     drop((log, dir));
-    fs::remove_dir_all(files.path().join(crate::support::STORE)).expect("removes");
+    fs::remove_dir_all(files.path().join(STORE)).expect("removes");
     let (_dir, log) = reopen(&files);
     assert_eq!((log.log_start(), log.loss()), (5, None));
 }

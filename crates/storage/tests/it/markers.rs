@@ -1,4 +1,4 @@
-//! Transactions keep their outcomes if lost files return, or if a substitute is damaged (docs/adr/0069).
+//! Transactions keep their outcomes if lost files return, and after a salvage (docs/adr/0081).
 
 use std::{collections::BTreeMap, fs, path::PathBuf, sync::Arc};
 
@@ -9,7 +9,7 @@ use ottla_storage::{
 };
 use ottla_types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
-use crate::support::{STORE, TestDir, partition, simple, topic_id};
+use crate::support::{self, STORE, TestDir, partition, simple, topic_id};
 
 /// Builds the batch of a step. A letter is a producer, which writes a sequence, commits (+) or aborts (-).
 /// The steps `_` and `~` have no producer, and compaction removes `~`.
@@ -158,123 +158,97 @@ impl Case {
         found
     }
 
-    /// Returns the path and the bytes of the only segment that a start has written.
-    fn substitutes(&self) -> (PathBuf, Vec<u8>) {
-        let entries = fs::read_dir(self.files.path().join("topic-0")).expect("lists");
-        let paths = entries.map(|entry| entry.expect("lists").path());
-        let mut segments = paths.filter(|path| path.extension().is_some_and(|kind| kind == "log"));
-        let path = segments.find(|path| self.backup.iter().all(|(old, _)| old != path)).expect("is there");
-        (path.clone(), fs::read(path).expect("reads"))
+    /// Starts, salvages the log and stops. Returns the committed steps, which the next start must find too.
+    fn salvage(&self) -> String {
+        let (dir, mut log) = self.start();
+        support::salvage(&mut log);
+        let found = committed(&log);
+        stop(dir, log);
+        assert_eq!(self.run(), found);
+        found
     }
 }
 
-/// `b` outlasts the lost segment. `c` begins in it, and has its marker after the second gap.
+/// The segments, the lost ones, and the committed steps after a salvage and in the whole log.
+const LOSSES: [(&[&str], &[usize], &str, &str); 10] = [
+    // `b` outlasts the lost segment. `c` begins in it, and has its marker after it.
+    (&["a0 b0 ~ ~", "_ a+ c0 d0 _ _", "b+ c+ d-"], &[1], "a0 b0", "a0 b0 c0"),
+    (&["a0 b0 ~ ~", "_ a+ c0 d0 ~ ~", "b+ c+ d-"], &[1], "a0 b0", "a0 b0 c0"),
+    (&["a0", "_ a+ a1 ~ ~", "a-"], &[1], "a0", "a0"),
+    // `a` commits in the second lost segment, `b` aborts in the first one, and `c` outlasts both.
+    (&["a0 b0 c0", "_ a1 c1 b-", "_ a+ b1 b+", "a2 a- c+"], &[1, 2], "a0 c0", "a0 c0 a1 c1 b1"),
+    (&["a0 b0 c0 ~", "_ a1 c1 b-", "_ a+ b1 b+", "a2 a- c+"], &[2, 1], "a0 c0", "a0 c0 a1 c1 b1"),
+    (&["a0 ~", "_ a1", "_ a-", "a2 a+"], &[1, 2], "a2", "a2"),
+    (&["a0 b0", "_ a+ _", "_ a1 b1", "_ a- b+", "a2 a+ b2 b-"], &[2, 3, 1], "a0 b0 a2", "a0 b0 b1 a2"),
+    (&["a0 b0", "_ a+ _", "_ a1 b1", "_ a- b+", "a2 a+ b2 b-"], &[1, 3], "a0 b0 b1 a2", "a0 b0 b1 a2"),
+    (&["_ ~", "_ a0", "_ a-", "b0 b+"], &[2], "b0", "b0"),
+    (&CONTRADICTED, &[1, 2], "b0 a1", "b0 a1"),
+];
+
 #[test]
-fn keeps_commits_when_a_compacted_segment_is_restored() {
-    for middle in ["_ a+ c0 d0 _ _", "_ a+ c0 d0 ~ ~"] {
-        for keeps_substitutes in [true, false] {
-            let case = Case::new(&["a0 b0 ~ ~", middle, "b+ c+ d-"]);
-            case.lose(&[1]);
-            assert_eq!(case.run(), "a0 b0");
-            if !keeps_substitutes {
-                fs::remove_file(case.substitutes().0).expect("removes");
-            }
-            case.restore(1);
-            for _ in 0..2 {
-                assert_eq!(case.run(), "a0 b0 c0", "{middle}, {keeps_substitutes}");
-            }
-        }
+fn keeps_outcomes_when_a_log_is_salvaged() {
+    for (segments, lost, expected, _) in LOSSES {
+        let case = Case::new(segments);
+        case.lose(lost);
+        assert_eq!(case.salvage(), expected, "{segments:?} without {lost:?}");
     }
-}
-
-/// The substitute for `a0` lies in the gap after the restored segment, so no file overlaps it.
-#[test]
-fn hides_aborted_records_when_a_substitute_is_in_a_gap() {
-    let case = Case::new(&["a0", "_ a+ a1 ~ ~", "a-"]);
-    case.lose(&[1]);
-    assert_eq!(case.run(), "a0");
-    case.restore(1);
-    assert_eq!(case.run(), "a0");
-}
-
-/// `a` commits in the second lost segment, `b` aborts in the first one, and `c` outlasts both.
-#[test]
-fn keeps_outcomes_when_a_part_of_a_hole_is_restored() {
-    for (first, restored, count, expected) in [
-        ("a0 b0 c0", 2, 4, "a0 c0 b1"),
-        ("a0 b0 c0", 1, 4, "a0 c0 a1 c1"),
-        ("a0 b0 c0", 1, 2, "a0 c0 a1"),
-        ("a0 b0 c0 ~", 2, 4, "a0 c0 b1"),
-        // The gap before `a1` could be a hole with a marker.
-        ("a0 b0 c0 ~", 1, 4, "a0 c0 c1"),
-    ] {
-        let case = Case::new(&[first, "_ a1 c1 b-", "_ a+ b1 b+", "a2 a- c+"]);
-        case.lose(&[1, 2]);
-        assert_eq!(case.run(), "a0 c0");
-        case.shorten(restored, count);
-        for _ in 0..2 {
-            assert_eq!(case.run(), expected, "{first}: {count} batches of segment {restored}");
-        }
-    }
-}
-
-#[test]
-fn hides_aborted_records_when_a_gap_precedes_their_file() {
-    let case = Case::new(&["a0 ~", "_ a1", "_ a-", "a2 a+"]);
-    case.lose(&[1, 2]);
-    assert_eq!(case.run(), "a2");
-    case.restore(1);
-    assert_eq!(case.run(), "a2");
 }
 
 #[test]
 fn keeps_outcomes_when_files_return_one_by_one() {
-    let case = Case::new(&["a0 b0", "_ a+ _", "_ a1 b1", "_ a- b+", "a2 a+ b2 b-"]);
-    case.lose(&[1, 2, 3]);
-    assert_eq!(case.run(), "a0 b0 a2");
-    // The hole before `a1` and `b1` may have ended their transactions, so both count as aborted.
-    case.restore(2);
-    assert_eq!(case.run(), "a0 b0 a2");
-    case.restore(3);
-    assert_eq!(case.run(), "a0 b0 b1 a2");
-    case.restore(1);
-    assert_eq!(case.run(), "a0 b0 b1 a2");
+    for (segments, lost, _, expected) in LOSSES {
+        let case = Case::new(segments);
+        case.lose(lost);
+        for segment in lost {
+            assert!(case.start().1.is_closed());
+            case.restore(*segment);
+        }
+        assert_eq!(case.run(), expected, "{segments:?}");
+    }
 }
 
-/// `a` outlasts the hole. The marker of `b` stays lost.
+/// `a` outlasts the gap. The marker of `b` is lost.
 #[test]
-fn aborts_only_new_transactions_when_a_short_file_grows() {
-    let case = Case::new(&["_", "a0 b0 _ b- _", "a+ b1 b+"]);
-    case.shorten(1, 1);
-    assert_eq!(case.run(), "a0 b1");
-    case.shorten(1, 2);
-    assert_eq!(case.run(), "a0 b1");
+fn keeps_outcomes_when_a_short_file_is_salvaged() {
+    for count in [1, 2] {
+        let case = Case::new(&["_", "a0 b0 _ b- _", "a+ b1 b+"]);
+        case.shorten(1, count);
+        assert_eq!(case.salvage(), "a0 b1");
+    }
 }
 
+/// The gap is filled, but the store still has the old checkpoint.
 #[test]
-fn aborts_a_restored_transaction_when_no_marker_follows() {
-    let case = Case::new(&["_ ~", "_ a0", "_ a-", "b0 b+"]);
-    case.lose(&[1, 2]);
-    assert_eq!(case.run(), "b0");
-    case.restore(1);
-    assert_eq!(case.run(), "b0");
-}
-
-#[test]
-fn keeps_outcomes_when_killed_during_a_restore() {
+fn keeps_outcomes_when_killed_during_a_salvage() {
     let case = Case::new(&["a0 b0", "_ _ _", "_ a+ _", "a1 a- b+"]);
     case.lose(&[1, 2]);
-    assert_eq!(case.run(), "a0 b0");
-    let (path, bytes) = case.substitutes();
+    drop(case.start());
     let store = case.files.path().join(STORE);
     let old_store = tempfile::tempdir().expect("a temporary directory");
-    crate::support::copy(&store, old_store.path());
-    case.restore(2);
-    drop(case.start());
-    fs::write(path, bytes).expect("writes");
+    support::copy(&store, old_store.path());
+    support::salvage(&mut case.start().1);
     fs::remove_dir_all(&store).expect("removes");
-    crate::support::copy(old_store.path(), &store);
-    assert_eq!(case.run(), "a0 b0");
+    support::copy(old_store.path(), &store);
+    assert_eq!(case.salvage(), "a0 b0");
+}
+
+/// Without the store, the only lost offset may have had the marker of either producer.
+#[test]
+fn refuses_a_salvage_when_a_gap_has_no_room_for_markers() {
+    let case = Case::new(&["a0 b0", "a-", "a1 a+ b+"]);
+    case.lose(&[1]);
+    fs::remove_dir_all(case.files.path().join(STORE)).expect("removes");
+    let before = case.files.log_files();
+    let (dir, log) = case.start();
+    let refused = log.salvage(Collect::default().begin(&partition(), topic_id()), &mut |_| true);
+    let fault = refused.expect_err("has no room");
+    assert!(fault.to_string().contains("too few for the markers"), "{fault}");
+    log.close().expect("closes");
+    dir.close(7).expect("closes");
+    assert!(case.start().1.is_closed());
+    assert!(case.files.log_files() == before);
+    case.restore(1);
+    assert_eq!(case.run(), "b0 a1");
 }
 
 /// The next markers of both producers have the other outcome.
@@ -282,10 +256,11 @@ const CONTRADICTED: [&str; 4] = ["a0 b0", "_ a- b+", "_ _ _", "a1 a+ b1 b-"];
 /// Positions in a marker, in bytes: offset, control flag, producer id, and outcome.
 const FIELDS: [usize; 4] = [7, 22, 50, 69];
 
-/// Flips a bit in the first or the second of two substitutes.
+/// Flips a bit in the first or the second of two substitutes. They follow an empty batch.
 fn flip(case: &Case, marker: usize, field: usize) {
-    let (path, mut bytes) = case.substitutes();
-    let at = marker * bytes.len() / 2 + field;
+    let path = &case.backup[1].0;
+    let mut bytes = fs::read(path).expect("reads");
+    let at = BatchHeader::LEN + marker * (bytes.len() - BatchHeader::LEN) / 2 + field;
     bytes[at] ^= if field == FIELDS[1] { 0x20 } else { 1 };
     fs::write(path, bytes).expect("writes");
 }
@@ -298,7 +273,8 @@ fn keeps_outcomes_when_a_substitute_is_damaged() {
         for has_snapshot in [true, false] {
             let case = Case::new(&CONTRADICTED);
             case.lose(&[1, 2]);
-            let (dir, log) = case.start();
+            let (dir, mut log) = case.start();
+            support::salvage(&mut log);
             if has_snapshot {
                 stop(dir, log);
             } else {
@@ -306,29 +282,19 @@ fn keeps_outcomes_when_a_substitute_is_damaged() {
             }
             match damage {
                 Some((marker, field)) => flip(&case, marker, field),
-                None => fs::remove_file(case.substitutes().0).expect("removes"),
+                None => case.lose(&[1]),
             }
             let (_dir, mut log) = case.start();
+            if damage.is_none() {
+                support::salvage(&mut log);
+            }
             let is_refused = log.reader().batches_from(0).any(|batch| batch.is_err());
             assert_eq!(is_refused, damage.is_some(), "{damage:?}, {has_snapshot}");
-            log.cut_out(&log.reader().damage()).expect("cuts");
+            assert!(log.cut_out(&log.reader().damage(), &mut |_| true).expect("cuts"));
             let found = committed(&log);
             let is_guessed = !has_snapshot && found == "a1";
             assert!(found == "b0 a1" || is_guessed, "{damage:?}, {has_snapshot}: {found}");
         }
-    }
-}
-
-#[test]
-fn trusts_no_damaged_substitute_when_a_file_is_restored() {
-    for restored in [&[2][..], &[1, 2]] {
-        let case = Case::new(&CONTRADICTED);
-        case.lose(&[1, 2]);
-        assert_eq!(case.run(), "b0 a1");
-        // The abort now reads as a commit.
-        flip(&case, 1, FIELDS[3]);
-        restored.iter().for_each(|segment| case.restore(*segment));
-        assert_eq!(case.run(), "b0 a1", "{restored:?}");
     }
 }
 
@@ -346,19 +312,6 @@ impl Loader for GoesOn {
         assert!(self.0.iter().all(|path| text.contains(&*path.to_string_lossy())), "{fault}");
         Ok(())
     }
-}
-
-#[test]
-fn stays_closed_when_a_damaged_substitute_is_overlapped() {
-    let case = Case::new(&CONTRADICTED);
-    case.lose(&[1, 2]);
-    assert_eq!(case.run(), "b0 a1");
-    flip(&case, 0, FIELDS[1]);
-    case.restore(1);
-    case.restore(2);
-    check_refusal(&case, vec![case.substitutes().0]);
-    fs::remove_file(case.substitutes().0).expect("removes");
-    assert_eq!(case.run(), "b0 a1");
 }
 
 /// Checks that two starts refuse the log with an error that names `files`.
@@ -381,10 +334,6 @@ fn keeps_all_files_when_a_restored_one_overlaps() {
             let case = Case::new(&steps);
             let restored = case.files.path().join("topic-0").join(format!("{:020}.log", offsets.start));
             let lost = case.backup.iter().position(|(path, _)| *path == restored);
-            if let Some(lost) = lost {
-                case.lose(&[lost]);
-                case.run();
-            }
             let all = steps.iter().flat_map(|segment| segment.split(' ')).zip(0..);
             let copied = all.filter(|(_, offset)| offsets.contains(offset));
             let bytes: Vec<u8> = copied.flat_map(|(step, offset)| build(step, offset).to_bytes()).collect();
@@ -398,6 +347,26 @@ fn keeps_all_files_when_a_restored_one_overlaps() {
             assert_eq!(case.run(), "a0 b0 c0 d0", "{offsets:?}, {has_store}");
         }
     }
+}
+
+/// The file begins after the last synced record, where a crash leaves a torn end (OT-17).
+#[test]
+fn keeps_all_files_when_an_overlap_is_behind_the_sync() {
+    let files = TestDir::new();
+    let dir = files.open(DirOptions::default());
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
+    dir.checkpoint().expect("checkpoints");
+    for base in [0, 3] {
+        log.roll().expect("rolls");
+        log.append(&[0, 1, 2].map(|at| simple(base + at, 100))).expect("appends");
+    }
+    let restored = log.reader().segment_path(1);
+    drop((log, dir));
+    fs::write(&restored, simple(1, 100).to_bytes()).expect("restores");
+    let case = Case { files, backup: Vec::new() };
+    check_refusal(&case, vec![restored.clone()]);
+    fs::remove_file(restored).expect("removes");
+    assert_eq!(batches(&case.start().1).len(), 6);
 }
 
 /// A power cut can bring back a file that a truncation has removed.

@@ -1,5 +1,7 @@
 //! Compares a log with a simple model, a list of batches, through random operations and crashes.
 
+mod lost_files;
+
 use std::sync::Arc;
 
 use ottla_records::{Codec, Producer, Stamped};
@@ -28,6 +30,7 @@ enum Step {
     /// Saves the store as it is on the device, for a power cut that comes before the store's next sync.
     StoreReachesDevice,
     Reopen(End),
+    LoseFiles(lost_files::Plan),
 }
 
 #[derive(Clone, Debug)]
@@ -102,6 +105,7 @@ fn step() -> impl Strategy<Value = Step> {
             1 => Just(End::LostStore),
             1 => Just(End::LostMarker),
         ].prop_map(Step::Reopen),
+        2 => lost_files::plan().prop_map(Step::LoseFiles),
     ]
 }
 
@@ -266,6 +270,7 @@ impl Run {
                 self.old_store = Some(old);
             }
             Step::Reopen(end) => self.reopen(*end),
+            Step::LoseFiles(plan) => self.lose_files(plan),
         }
         self.check();
     }

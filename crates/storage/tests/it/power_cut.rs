@@ -58,6 +58,16 @@ fn lost(files: &TestDir, lost: usize) -> Vec<Stamped> {
     batches
 }
 
+/// Opens the log of [`lost`]. It needs a salvage if only a part of its synced batches is left.
+fn reopen_after_loss(files: &TestDir, lost: usize) -> (LogDir, Log) {
+    let (dir, mut log, _) = reopen(files, options());
+    assert_eq!(log.is_closed(), (41..50).contains(&lost), "{lost} were lost");
+    if log.is_closed() {
+        support::salvage(&mut log);
+    }
+    (dir, log)
+}
+
 /// True if verification began at the last index entry within the ten synced batches. It is not their first
 /// entry.
 fn verified_from_synced(batches: &[Stamped], report: LoadReport) -> bool {
@@ -79,7 +89,7 @@ fn keeps_batches_written_in_place_of_lost_ones() {
     for (count, synced) in [(20, true), (40, true), (45, true), (20, false)] {
         let files = TestDir::new();
         let mut batches = lost(&files, count);
-        let (dir, mut log, _) = reopen(&files, options());
+        let (dir, mut log) = reopen_after_loss(&files, count);
         assert_eq!(log.log_end(), batches.len() as Offset);
         batches.extend(append(&mut log, (0..200).map(|at| 71 + at)));
         if synced {
@@ -163,7 +173,7 @@ fn replaces_a_stale_checkpoint_before_new_appends() {
     for count in [20, 45, 50] {
         let files = TestDir::new();
         let mut batches = lost(&files, count);
-        let (dir, mut log, _) = reopen(&files, options());
+        let (dir, mut log) = reopen_after_loss(&files, count);
         assert_eq!(log.log_end(), batches.len() as Offset);
         batches.extend(append(&mut log, (0..200).map(|at| 71 + at)));
         log.flush().expect("syncs");

@@ -113,10 +113,7 @@ impl Mirror<'_> {
         for consents in consents.chunks(MAX_PARTITIONS) {
             self.give(consents).await?;
         }
-        // A truncation can reveal a hole, which needs another consent.
-        let is_given =
-            |needed| matches!(needed, Consent::Skip(_)) || consents.iter().any(|it| it.2 == needed);
-        self.say_outcome(&|problem| given(problem).is_some_and(is_given)).await
+        self.say_outcome(&|problem| given(problem).is_some()).await
     }
 
     async fn give(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 
 use ottla_metadata::Partition;
-use ottla_replica_core::recovery::LogReport;
+use ottla_replica_core::recovery::{LogReport, Loss};
 use ottla_types::NodeId;
 
 /// Knowledge about one replica.
@@ -57,24 +57,40 @@ impl<'a> Ballot<'a> {
     }
 
     /// Returns the leader of an unclean election, or `None` if no replica has reported. An unknown log is
-    /// better than a broken one.
+    /// better than a broken one, and a closed log wins only if its salvage keeps more records.
     pub(super) fn unclean_winner(&self) -> Option<NodeId> {
-        let (node, log) = most_complete(self.reports())?;
-        let unknown = self.nodes(Presence::Silent).next().filter(|_| log.is_broken);
+        let open = most_complete(self.reports())?;
+        let kept = |log: &LogReport| match log.loss {
+            Some(Loss::Closed { end, missing }) => end.saturating_sub(missing),
+            _ => 0,
+        };
+        let closed = self.reports().filter(|(_, log)| kept(log) > open.1.end);
+        let (node, log) = closed.min_by_key(|(_, log)| Reverse(kept(log))).unwrap_or(open);
+        let unknown = if log.loss.is_some() { self.nodes(Presence::Silent).next() } else { None };
         self.proven_winner().or(unknown).or(Some(node))
     }
 
     /// Returns the replica that has every committed record of the available logs. Returns `None` if all
-    /// available members are broken, or if two logs continue the best member's log in different ways.
+    /// available members may have lost their last records for good, if two logs continue the best member's
+    /// log in different ways, or if each of two members has records that the other has lost.
     fn proven_winner(&self) -> Option<NodeId> {
         let members = self.reports().filter(|(node, _)| self.members.contains(node));
-        if members.clone().all(|(_, log)| log.is_broken) {
+        if !members.clone().any(|(_, log)| matches!(log.loss, None | Some(Loss::Start { .. }))) {
             return self.nodes(Presence::Silent).find(|node| self.members.contains(node));
         }
-        let (member, base) = most_complete(members)?;
-        let longer = self.reports().filter(|(_, log)| log.end > base.end && log.contains(base));
-        let Some((node, longest)) = most_complete(longer.clone()) else { return Some(member) };
-        longer.into_iter().all(|(_, log)| longest.contains(log)).then_some(node)
+        let (member, base) = most_complete(members.clone())?;
+        // Other replicas may have lost first files whose records were never committed.
+        let longer = self.reports().filter(|(_, log)| {
+            log.end > base.end && log.contains(base) && !matches!(log.loss, Some(Loss::Start { .. }))
+        });
+        let (node, longest) = most_complete(longer.clone()).unwrap_or((member, base));
+        let has_more = |(_, log): Candidate<'_>| match (log.loss, longest.loss) {
+            (Some(Loss::Closed { end, .. }), _) => end > longest.end,
+            (None, Some(Loss::Start { .. })) => log.start < longest.start,
+            _ => false,
+        };
+        let is_unrivaled = longer.into_iter().all(|(_, log)| longest.contains(log));
+        (is_unrivaled && !members.into_iter().any(has_more)).then_some(node)
     }
 
     fn reports(&self) -> impl Iterator<Item = Candidate<'a>> + Clone {
@@ -89,13 +105,15 @@ impl<'a> Ballot<'a> {
     }
 }
 
-/// Returns the log with the newest last epoch, and then the longest one. The earlier candidate wins a tie.
+/// Returns the log with the newest last epoch, and then the longest one. Among equal logs, the one that has
+/// lost least wins, and then the earlier candidate.
 ///
 /// A log whose records are all deleted has no epoch. Only committed records are deleted, so it still beats
 /// each log that ends before its start.
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>> + Clone) -> Option<Candidate<'a>> {
     let start = candidates.clone().map(|(_, log)| log.start).max()?;
-    candidates.min_by_key(|(_, log)| Reverse((log.end >= start, log.last_epoch(), log.end, !log.is_broken)))
+    let lost = |log: &LogReport| log.loss.map(|loss| (loss.is_closed(), log.start));
+    candidates.min_by_key(|(_, log)| (Reverse((log.end >= start, log.last_epoch(), log.end)), lost(log)))
 }
 
 #[cfg(test)]

@@ -10,11 +10,11 @@ use super::{
 
 fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
     let start = epochs.first().map_or(end, |(_, first)| *first);
-    LogReport { leader_epoch: 9, start, end, epochs: epochs.to_vec(), is_broken: false }
+    LogReport { leader_epoch: 9, start, end, epochs: epochs.to_vec(), loss: None }
 }
 
 fn broken(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-    LogReport { is_broken: true, ..log(epochs, end) }
+    LogReport { loss: Some(Loss::End), ..log(epochs, end) }
 }
 
 /// Returns the leader before the timeout, after it, and by an unclean election. The replicas are 1, 2 and 3,
@@ -43,7 +43,8 @@ fn winner(members: &[NodeId], logs: [&LogReport; 3]) -> Option<NodeId> {
 
 #[test]
 fn elects_the_most_complete_member() {
-    let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+    let short = log(&[(1, 0)], 5);
+    let long = log(&[(1, 0)], 100);
     assert_eq!(winner(&[3, 1, 2], [&short, &long, &log(&[], 0)]), Some(2));
     assert_eq!(winner(&[3, 1, 2], [&log(&[(1, 0), (2, 5)], 6), &long, &short]), Some(1), "a newer epoch");
     assert_eq!(winner(&[3, 1, 2], [&long, &log(&[], 200), &short]), Some(2), "the others are outdated");
@@ -58,8 +59,9 @@ fn prefers_the_last_leader_when_logs_are_equal() {
 
 /// Figure 8 of the Raft paper. Broker 3 has committed offset 1 of epoch 0, without a record of its own epoch.
 #[test]
-fn keeps_a_committed_record_when_a_replaced_leader_has_a_newer_one() {
-    let (committed, replaced) = (log(&[(0, 0)], 2), log(&[(0, 0), (1, 1)], 30));
+fn ignores_the_newer_epoch_of_a_replaced_leader() {
+    let committed = log(&[(0, 0)], 2);
+    let replaced = log(&[(0, 0), (1, 1)], 30);
     assert_eq!(leaders(&[3, 1], [&committed, &replaced, &broken(&[], 0)].map(Reported)), [Some(1); 3]);
 }
 
@@ -93,7 +95,8 @@ fn waits_for_an_operator_when_all_members_are_broken() {
 
 #[test]
 fn ends_the_wait_only_when_the_absent_replica_is_no_member() {
-    let (short, long) = (log(&[(1, 0)], 5), log(&[(1, 0)], 100));
+    let short = log(&[(1, 0)], 5);
+    let long = log(&[(1, 0)], 100);
     let replicas = [Absent, Reported(&long), Reported(&short)];
     assert_eq!(leaders(&[3, 2], replicas), [None, Some(2), Some(2)]);
     assert_eq!(leaders(&[3, 1], replicas), [None, None, Some(2)]);
@@ -106,4 +109,26 @@ fn prefers_a_kafka_broker_only_to_a_broken_log() {
     let damaged = broken(&[(1, 0)], 5);
     assert_eq!(leaders(&[2, 3], [Silent, Reported(&damaged), Silent]), [Some(3); 3]);
     assert_eq!(leaders(&[2], [Silent, Reported(&damaged), Silent]), [None, None, Some(1)]);
+}
+
+#[test]
+fn elects_a_closed_log_only_when_its_salvage_keeps_most() {
+    let closed = |end| LogReport { loss: Some(Loss::Closed { end, missing: 10 }), ..log(&[], 0) };
+    let stale = log(&[(1, 0)], 20);
+    for (end, winner) in [(30, 1), (31, 3)] {
+        let logs = [&stale, &closed(15), &closed(end)];
+        assert_eq!(leaders(&[2, 3], logs.map(Reported)), [None, None, Some(winner)]);
+    }
+    assert_eq!(winner(&[3, 1], [&stale, &stale, &closed(20)]), Some(1), "a member has all its records");
+    assert_eq!(winner(&[3, 1], [&stale, &stale, &closed(21)]), None, "that member may have lost its end");
+}
+
+#[test]
+fn needs_no_operator_when_only_the_oldest_segments_are_gone() {
+    let from = |start| LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(&[(1, start)], 30) };
+    assert_eq!(winner(&[3, 1, 2], [&from(20), &from(10), &from(20)]), Some(2));
+    assert_eq!(winner(&[3, 1, 2], [&log(&[(1, 0)], 30), &from(10), &from(20)]), Some(1));
+    assert_eq!(winner(&[3, 1], [&log(&[(1, 0)], 29), &from(10), &from(10)]), None, "either choice may lose");
+    let member = log(&[(1, 0)], 10);
+    assert_eq!(winner(&[3], [&from(20), &member, &member]), Some(3), "it may continue a replaced leader");
 }

@@ -10,7 +10,7 @@ use ottla_controller_core::{
     Asker, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_metadata::Fact;
-use ottla_replica_core::recovery::{LogReport, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
+use ottla_replica_core::recovery::{LogReport, Loss, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
 use ottla_replica_core::standing::{ReachReport, STANDING_TAG};
 use ottla_security_core::{Principal, quotas::Requester};
 use ottla_state_machine::{Ctx, Machine, Token};
@@ -191,13 +191,13 @@ impl Runner {
     /// `log` is one of Kafka.
     fn reports(&self, args: &mut ArgumentConsumer<'_>) -> Result<Option<Bytes>, Box<dyn Error>> {
         let Some(end) = key(args, "log")? else { return Ok(None) };
-        let is_broken = key(args, "broken")?.unwrap_or(false);
+        let loss = key(args, "broken")?.unwrap_or(false).then_some(Loss::End);
         let mut reports = Vec::new();
         for topic in self.state.image.topics.iter() {
             for (partition, state) in topic.iter().filter(|(_, state)| !state.has_leader()) {
                 let leader_epoch = state.leader_epoch;
                 let epochs = if end > 0 { vec![(0, 0)] } else { Vec::new() };
-                let log = LogReport { leader_epoch, start: 0, end, epochs, is_broken };
+                let log = LogReport { leader_epoch, start: 0, end, epochs, loss };
                 reports.push((TopicPartitionId { topic: topic.id, partition }, log));
             }
         }

@@ -215,26 +215,20 @@ impl Broker {
 
     /// Passes one partition of a response to its replica.
     fn append(&mut self, env: &mut Env<'_>, core: &mut Core, sent: PartitionFetch, found: FetchedPartition) {
-        let FetchedPartition { tp, diverging, holes, high_watermark, log_start, batches, .. } = found;
+        let FetchedPartition { tp, diverging, high_watermark, log_start, batches, .. } = found;
         if env.hangs || (env.is_full && !batches.is_empty()) {
             return core.pause(&tp, false, env.now);
         }
         let assigned = self.image.partition_by_id(tp.topic, tp.partition);
         let is_newcomer = assigned.is_some_and(|it| it.newcomers().any(|node| node == self.id));
-        let is_eligible = assigned.is_some_and(|it| it.is_eligible(self.id));
-        let correction = diverging.map(Event::Diverged).or(holes.map(|holes| Event::HolesDiffer {
-            holes,
-            log_start,
-            is_eligible,
-        }));
         let epoch = sent.leader_epoch;
         let Some((replica, log)) = self.replica(tp) else { return };
-        if let Some(event) = correction {
-            replica.on(env, log, event);
+        if let Some(end) = diverging {
+            replica.on(env, log, Event::Diverged(end));
             core.corrected(&tp, &sent, replica.partition.position(), env.now);
         } else {
             replica.on(env, log, Event::LeaderAnswered { log_start });
-            // A cut among remote records makes the log start over, so the response no longer fits.
+            // If the log has started over, the response may no longer fit.
             if replica.partition.log_end() == sent.offset {
                 replica.append_as_follower(env, log, (batches, log_start));
                 if is_newcomer && log.end() >= high_watermark {

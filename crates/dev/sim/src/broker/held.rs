@@ -53,8 +53,10 @@ impl Broker {
                 let producers = object.producers.at_local_start(end, &object.aborted);
                 let head = Chain::head_of(own, &whole, last, object.epochs.entries(), producers);
                 if head.extends(replica.partition.log_start()) {
+                    log.loss = replica.partition.loss_after(&head);
                     log.attach_head(&head, &object.whole_log);
                     replica.partition.head_attached(&head, log.producers(), &mut Effects::default());
+                    replica.seen_high_watermark = replica.partition.high_watermark();
                     env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(head.local_start) });
                 }
             }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use ottla_config::mirror::{TopicMirror, finished_switch};
 use ottla_groups::{self as groups, Groups, MetadataChange};
-use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, feature};
-use ottla_replica_core::{Brokers, EpochEnd, Event, LeaderTerm, Rules, hosting::Removal};
+use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, directory::WITHDRAWN, feature};
+use ottla_replica_core::{Brokers, EpochEnd, Event, LeaderTerm, Rules, hosting::Removal, recovery::Loss};
 use ottla_share_core::state::{self, ShareStates};
 use ottla_transactions::{self as transactions, Transactions};
-use ottla_types::{MirrorState, TopicPartition, TopicPartitionId, is_internal_topic};
+use ottla_types::{MirrorState, NO_LEADER, TopicPartition, TopicPartitionId, is_internal_topic};
 
 use super::Broker;
 use crate::{PlantedFault, env::Env, replica::Replica};
@@ -112,6 +112,7 @@ impl Broker {
             replica.done.into_iter().for_each(|done| self.acknowledge(env, done));
         }
         self.repairs.remove(&tp);
+        self.broken.remove(&tp);
         self.follow(env, tp);
     }
 
@@ -126,6 +127,12 @@ impl Broker {
             }
             if self.disk.is_offline(tp) {
                 continue;
+            }
+            let has_consent = assigned.leader == node && assigned.directory_of(node) == Some(WITHDRAWN);
+            if has_consent && self.disk.logs.get(&tp).is_some_and(|log| log.loss.is_some_and(Loss::is_closed))
+            {
+                self.stop_replica(env, tp);
+                self.disk.logs.entry(tp).or_default().salvage(env, tp);
             }
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && self.disk.logs.contains_key(&tp);
@@ -148,7 +155,9 @@ impl Broker {
         let Some((replica, log)) = self.replica(tp) else { return };
         let followed = replica.partition.follows();
         let known_epoch = replica.partition.leader_epoch();
-        if leader == env.node || usurps {
+        if leader == env.node && log.loss.is_some_and(Loss::is_closed) {
+            replica.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch });
+        } else if leader == env.node || usurps {
             let doubt = replica.partition.hold_for(&term, is_tiered, false);
             replica.on(env, log, doubt.map_or(Event::Lead(term), |_| Event::Hold { leader_epoch }));
         } else {

@@ -8,7 +8,7 @@ use ottla_codec::{
 };
 use ottla_controller_core::{Answer, Command, registration_request};
 use ottla_replica_core::{
-    recovery::{REPORTS_TAG, encode_reports},
+    recovery::{LogReport, Loss, REPORTS_TAG, encode_reports},
     standing::STANDING_TAG,
 };
 use ottla_types::{ErrorCode, Millis};
@@ -62,7 +62,8 @@ impl Broker {
         }
         let reports = self.replicas.iter().skip(usize::from(env.has(PlantedFault::WithholdReports)));
         let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
-        let reports: Vec<_> = if env.variant.single { Vec::new() } else { reports.collect() };
+        let is_needed = |report: &LogReport| !env.variant.single || report.loss.is_some_and(Loss::is_closed);
+        let reports: Vec<_> = reports.filter(|(_, report)| is_needed(report)).collect();
         for (tp, report) in &reports {
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
         }

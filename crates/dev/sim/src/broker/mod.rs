@@ -119,6 +119,8 @@ pub(crate) struct Broker {
     wanted_dirs: BTreeMap<TopicPartition, usize>,
     /// Replicas whose dirs the controller may not know.
     unreported: BTreeSet<TopicPartitionId>,
+    /// The replicas that withdraw because of a loss.
+    broken: BTreeSet<TopicPartitionId>,
     /// Earliest time of the next AssignReplicasToDirs. `None` while one is outstanding.
     next_dirs: Option<Millis>,
     repairs: BTreeMap<TopicPartitionId, repair::Case>,

@@ -85,9 +85,8 @@ impl Broker {
     fn try_fetch(&mut self, env: &mut Env<'_>, fetch: Parked) {
         let Parked { to, id, reader, deadline, .. } = fetch;
         let partitions: Vec<_> = fetch.partitions.iter().map(|asked| self.read(env, reader, asked)).collect();
-        let news = |it: &FetchedPartition| {
-            !it.error.is_ok() || it.diverging.is_some() || it.holes.is_some() || !it.batches.is_empty()
-        };
+        let news =
+            |it: &FetchedPartition| !it.error.is_ok() || it.diverging.is_some() || !it.batches.is_empty();
         if deadline > env.now && !partitions.iter().any(news) {
             self.parked.push(fetch);
         } else if let Reader::Follower { .. } = reader {
@@ -157,7 +156,6 @@ pub(crate) fn no_records(tp: TopicPartitionId, error: ErrorCode) -> FetchedParti
         tp,
         error,
         diverging: None,
-        holes: None,
         high_watermark: -1,
         log_start: -1,
         local_start: None,

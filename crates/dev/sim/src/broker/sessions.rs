@@ -62,8 +62,7 @@ impl Broker {
                 last_fetched_epoch: if env.has(PlantedFault::SkipTruncation) { -1 } else { fetch.last_epoch },
                 leader_only: true,
             };
-            let hole_epoch = fetch.may_have_other_holes().then_some(fetch.hole_epoch);
-            FetchPartition { tp: *tp, position, log_start: fetch.log_start, hole_epoch, repairs: false }
+            FetchPartition { tp: *tp, position, log_start: fetch.log_start, repairs: false }
         });
         let reader = Reader::Follower { broker, broker_epoch };
         let partitions = partitions.collect();

@@ -1,12 +1,15 @@
 //! Hung disks, and withdrawals of replicas (AssignReplicasToDirs).
 //!
-//! Simulates `watchdog.rs`, `assignments.rs` and `Hosting::resume` of `ottla-replica-manager`.
+//! Simulates `watchdog.rs`, `assignments.rs`, `refills.rs` and `Hosting::resume` of `ottla-replica-manager`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::{Image, directory};
-use ottla_replica_core::requests::{self, Proposals, ReplicaDirs};
+use ottla_replica_core::{
+    hosting::has_replaced,
+    requests::{self, Proposals, ReplicaDirs},
+};
 use ottla_types::{Millis, TopicPartitionId};
 
 use super::{Broker, Purpose, dirs::log_dir, requests::RETRY_MS};
@@ -51,8 +54,32 @@ impl Broker {
         }
     }
 
+    /// Withdraws broken replicas, and ends their refills.
+    fn watch_refills(&mut self) {
+        for (tp, replica) in &self.replicas {
+            let log = self.disk.logs.get_mut(tp).filter(|it| it.loss.is_some() || it.old_end.is_some());
+            if log.is_none() && !self.broken.contains(tp) {
+                continue;
+            }
+            let Some(assigned) = self.image.partition_by_id(tp.topic, tp.partition) else { continue };
+            let own = &replica.partition;
+            if let Some(log) = log
+                && let Some(verdict) =
+                    log.old_end.and_then(|old| has_replaced(own, assigned.is_eligible(self.id), old))
+            {
+                log.end_refill(verdict);
+            }
+            let withdraws = own.loss().is_some_and(|loss| loss.must_withdraw(assigned.replicas.len()));
+            if if withdraws { self.broken.insert(*tp) } else { self.broken.remove(tp) } {
+                self.disk.logs.entry(*tp).and_modify(|log| log.sync_to(log.end()));
+                self.unreported.insert(*tp);
+            }
+        }
+    }
+
     /// Reports the dirs that differ from the metadata, one request at a time.
     pub(super) fn report_dirs(&mut self, env: &mut Env<'_>) {
+        self.watch_refills();
         if self.next_dirs.is_none_or(|at| at > env.now) {
             return;
         }
@@ -60,6 +87,7 @@ impl Broker {
         for tp in std::mem::take(&mut self.unreported) {
             let Some(place) = self.disk.dirs.get(&tp) else { continue };
             let withdraws = self.hang.as_ref().is_some_and(|hang| hang.withdrawn.contains(&tp))
+                || self.broken.contains(&tp)
                 || self.repairs.get(&tp).is_some_and(|case| case.withdraws(env));
             let dir = if withdraws { directory::WITHDRAWN } else { log_dir(self.id, *place) };
             let partition = self.image.partition_by_id(tp.topic, tp.partition);

@@ -48,17 +48,11 @@ impl Log {
         false
     }
 
-    /// Keeps the healthy batches after a hole, like `kept.rs` of `ottla-storage`.
-    pub(crate) fn keep_after_hole(&mut self) {
-        let Some(hole) = self.hole() else { return };
-        let later = self.read(hole.max(self.start), self.end, usize::MAX).into_iter();
-        self.kept.extend(later.filter(|batch| !self.damage.contains_key(&batch.facts.last_offset)));
-    }
-
     /// Returns a healthy batch of the log or of its kept segments, like `unconfirmed.rs` of `ottla-storage`.
     pub(crate) fn unconfirmed(&self, offset: Offset) -> Option<&Batch> {
-        let own = self.batch_at(offset).filter(|batch| !self.damage.contains_key(&batch.facts.last_offset));
-        own.or_else(|| self.kept.iter().rfind(|batch| batch.entry(offset).is_some()))
+        let log = self.files();
+        let own = log.batch_at(offset).filter(|batch| !log.damage.contains_key(&batch.facts.last_offset));
+        own.or_else(|| log.kept.iter().rfind(|batch| batch.entry(offset).is_some()))
     }
 
     /// True if the log has damage that no copy can repair.

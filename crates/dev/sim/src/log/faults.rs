@@ -2,6 +2,7 @@
 //!
 //! A fault happens while no process runs. It can leave gaps, which the recovery must notice.
 
+use ottla_replica_core::recovery::Loss;
 use ottla_types::Offset;
 
 use super::Log;
@@ -87,7 +88,7 @@ impl Log {
     /// True if no fault has left a gap or a torn file before this offset.
     pub(crate) fn is_whole_to(&self, offset: Offset) -> bool {
         let mut pairs = self.files.windows(2).filter(|it| it[1].base <= offset);
-        self.hole().is_none_or(|hole| hole > offset)
+        self.loss.is_none_or(|loss| loss == Loss::End)
             && self.files.first().is_some_and(|first| first.base <= self.start)
             && pairs.all(|it| !it[0].is_torn && it[0].end == it[1].base)
     }

@@ -1,8 +1,8 @@
-//! The start of a log: the real [`judge`] decides where it ends, and whether it has lost records.
+//! The start of a log: the real [`judge`] decides where it ends, and whether it stays closed.
 //!
 //! Simulates `recover.rs` and `rebuild.rs` of `ottla-storage`.
 
-use ottla_replica_core::recovery::{Expected, Gaps, Loss, Segment, holes, judge};
+use ottla_replica_core::recovery::{Expected, Gaps, Judgement, Loss, Segment, judge};
 use ottla_types::Offset;
 
 use super::{File, Log};
@@ -11,22 +11,44 @@ use crate::{PlantedFault, env::Env};
 impl Log {
     /// Finds the end of the log from its files. `unclean` is true if the last process did not close the log.
     pub(crate) fn recover(&mut self, env: &Env<'_>, unclean: bool) {
+        if let Some(files) = self.closed.take() {
+            *self = *files;
+        }
         if !self.dropped.is_empty() && !env.has(PlantedFault::TrustPageCache) {
             self.drop_cache();
         }
         self.damage.values_mut().for_each(|damage| damage.is_found = false);
-        let synced = self.checkpoint.unwrap_or(0);
-        let gaps = match self.checkpoint {
-            _ if env.has(PlantedFault::AcceptGaps) => Gaps::NormalUpTo(Offset::MAX),
-            Some(_) => Gaps::Known,
-            None => Gaps::NormalUpTo(0),
-        };
+        let mut judgement = self.judge(env);
+        let found = if env.has(PlantedFault::HideLoss) { None } else { judgement.loss };
+        if found.is_some_and(Loss::is_closed) {
+            *self = Self { closed: Some(Box::new(std::mem::take(self))), loss: found, ..Self::default() };
+            return;
+        }
+        judgement.keep -=
+            usize::from(unclean && env.has(PlantedFault::DropLastSegment) && judgement.keep > 0);
+        self.open(&judgement, unclean);
+        self.outcomes = None;
+        self.loss = Loss::merge(self.loss, found, self.start);
+        if self.checkpoint.is_some() {
+            self.checkpoint_recovery_point();
+        }
+    }
+
+    pub(super) fn judge(&self, env: &Env<'_>) -> Judgement {
+        let gaps =
+            if env.has(PlantedFault::AcceptGaps) { Gaps::NormalUpTo(Offset::MAX) } else { Gaps::Known };
         let found: Vec<Segment> = self.files.iter().map(|file| self.verify(file)).collect();
-        let expected = Expected { start: self.start, synced, gaps };
-        let judgement = judge(&expected, &found);
+        judge(&Expected { start: self.start, synced: self.checkpoint.unwrap_or(0), gaps }, &found)
+    }
+
+    /// Removes the remains of a crash, and lets the log start at its first file.
+    pub(super) fn open(&mut self, judgement: &Judgement, unclean: bool) {
         self.files.truncate(judgement.keep);
-        if unclean && env.has(PlantedFault::DropLastSegment) {
-            self.files.pop();
+        if judgement.lost_start.is_some()
+            && let Some(first) = self.files.first()
+        {
+            self.start = first.base;
+            self.epochs.advance_start(self.remote_start.unwrap_or(self.start));
         }
         let end = self.files.last().map_or(self.start, |last| last.end.max(self.start));
         if end < self.end || unclean {
@@ -36,34 +58,11 @@ impl Log {
         self.files.iter_mut().for_each(|file| file.is_torn = false);
         self.end = end;
         self.high_watermark = self.high_watermark.min(end);
-        self.recovery_point = synced.clamp(self.start, end);
-        let loss = if env.has(PlantedFault::HideLoss) { None } else { judgement.loss };
-        self.loss = Loss::merge(self.loss, loss, end);
-        if !env.has(PlantedFault::SkipSubstitutes) {
-            let mut holes = holes(&expected, &found[..judgement.keep]);
-            holes.retain(|hole| hole.start > self.first_offset());
-            self.replace_lost_markers(holes);
-        }
-        if self.checkpoint.is_some() || loss.is_some() {
-            self.accept_gaps();
-            self.checkpoint_recovery_point();
-        }
+        self.recovery_point = self.checkpoint.unwrap_or(0).clamp(self.start, end);
     }
 
     fn verify(&self, file: &File) -> Segment {
         let empty = self.read(file.base, file.end, 1).is_empty();
         Segment { base: file.base, end: file.end, empty, torn: file.is_torn }
-    }
-
-    /// Lets each file reach to the next one, because a new checkpoint knows the gaps.
-    fn accept_gaps(&mut self) {
-        let mut end = self.end;
-        for file in self.files.iter_mut().rev() {
-            file.end = end;
-            end = file.base;
-        }
-        if let Some(first) = self.files.first_mut() {
-            first.base = first.base.min(self.start);
-        }
     }
 }

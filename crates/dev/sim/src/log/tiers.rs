@@ -3,7 +3,11 @@
 //! The log remembers its remote batches, so that the oracle knows which records the replica stands for. The
 //! broker reads them only from the bucket. `oracle/tiers.rs` checks that the bucket has them.
 
-use ottla_replica_core::{LeaderEpochs, RemoteHead, retention::StoredSegment};
+use ottla_replica_core::{
+    LeaderEpochs, RemoteHead,
+    recovery::{LostMarkers, Outcomes},
+    retention::StoredSegment,
+};
 use ottla_types::{Millis, Offset};
 
 use super::{Batch, File, Log};
@@ -16,7 +20,7 @@ impl Log {
 
     /// Returns the first offset on disk.
     pub(crate) fn local_start(&self) -> Offset {
-        if self.remote_start.is_some() { self.start } else { self.first_offset() }
+        self.start
     }
 
     /// Returns the files as segments, with one byte for each offset. The last one is active.
@@ -60,16 +64,20 @@ impl Log {
     /// more.
     pub(crate) fn attach_head(&mut self, head: &RemoteHead, remote: &[Batch]) {
         self.epochs.advance_start(self.local_start());
-        self.advance_start(head.local_start);
-        self.files.iter_mut().for_each(|file| file.base = file.base.max(head.local_start));
+        let gap = head.local_start..self.start;
+        self.start = head.local_start;
         self.remote_start = Some(head.log_start);
         self.epochs = LeaderEpochs::new(head.epochs.entries().iter().chain(self.epochs.entries()).copied());
         self.head = Some((head.local_start, head.producers.clone()));
         let is_remote = |batch: &Batch| batch.facts.last_offset < head.local_start;
         let local = self.batches.partition_point(is_remote);
         self.batches.splice(..local, remote.iter().filter(|it| is_remote(it)).cloned());
-        let first = self.read(head.local_start, self.end, 1).pop();
-        self.replace_lost_markers(first.map(|first| head.local_start..first.facts.base_offset));
+        if !gap.is_empty()
+            && let Some(first) = remote.first()
+        {
+            let markers = LostMarkers::new(&head.producers, [gap.clone()]).decide(&Outcomes::default());
+            self.fill(first.tp, gap, &markers.by_gap[0]);
+        }
     }
 
     /// Notes the leader's batches before the local log, right after [`start_from`](Self::start_from).

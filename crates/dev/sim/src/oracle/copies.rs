@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::mirror::STATE;
 use ottla_groups::Record;
-use ottla_replica_core::{BatchInfo, Marker};
-use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, ProducerId, TopicPartitionId};
+use ottla_replica_core::Marker;
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{
@@ -32,15 +32,6 @@ pub(super) struct Copies {
     fetched_by: BTreeMap<(Offset, LeaderEpoch), NodeId>,
     /// Offsets without a record that have come from the source. It has checked their loss.
     pub(super) gaps: BTreeSet<Offset>,
-    /// The producer and the offset of each substitute for a marker that a leader has had.
-    substitutes: BTreeSet<(ProducerId, Offset)>,
-}
-
-impl Copies {
-    pub(super) fn note_substitutes(&mut self, batches: &[Batch]) {
-        let found = batches.iter().filter(|batch| batch.facts.is_substitute());
-        self.substitutes.extend(found.map(|it| (it.facts.producer_id, it.facts.base_offset)));
-    }
 }
 
 impl History {
@@ -62,12 +53,6 @@ impl History {
             .is_some_and(|written| self.copies.starting.iter().any(|start| (written..epoch).contains(start)))
     }
 
-    /// True if the operator has given up the records from `offset` on, and no others are committed there.
-    pub(super) fn is_given_up(&self, offset: Offset) -> bool {
-        self.committed.len() <= offset as usize
-            && self.copies.consents.iter().any(|(from, _)| *from <= offset)
-    }
-
     /// Returns a high watermark without the released records at its end.
     pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
         let released = &self.copies.released;
@@ -80,10 +65,8 @@ impl History {
 
     fn fetched_from_source(&mut self, node: NodeId, log: &Log, offset: Offset) {
         let copies = &mut self.copies;
-        copies.note_substitutes(&log.read(offset, offset + 1, 1));
         let is_gap = |at: &Offset| log.entry(*at).is_none();
-        // The substitute for a lost marker is no record either.
-        for gap in (0..offset).rev().take_while(is_gap).chain(Some(offset).filter(is_gap)) {
+        for gap in (0..offset).rev().take_while(is_gap) {
             copies.gaps.insert(gap);
             copies.released.retain(|released| *released != (gap, Entry::GAP));
         }
@@ -121,24 +104,6 @@ impl Oracle {
     pub(crate) fn is_own_epoch(&self, tp: TopicPartitionId, epoch: LeaderEpoch) -> bool {
         let copies = self.partitions.get(&tp).map(|history| &history.copies);
         copies.is_some_and(|it| it.writable.contains(&epoch) || it.starting.contains(&epoch))
-    }
-
-    /// True if an allowed loss has left no record at this committed offset.
-    pub(crate) fn has_gap(&self, tp: TopicPartitionId, offset: Offset) -> bool {
-        self.partitions.get(&tp).is_some_and(|history| history.is_gap(offset))
-    }
-
-    /// True if a leader has had a substitute for a marker at this offset.
-    pub(crate) fn is_substitute(&self, tp: TopicPartitionId, offset: Offset) -> bool {
-        self.partitions.get(&tp).is_some_and(|it| it.copies.substitutes.iter().any(|(_, at)| *at == offset))
-    }
-
-    /// True if a substitute in a later hole has ended the transaction of this batch.
-    pub(crate) fn has_substitute(&self, tp: TopicPartitionId, batch: &BatchInfo) -> bool {
-        let later = (batch.producer_id, batch.last_offset)..(batch.producer_id, Offset::MAX);
-        self.partitions
-            .get(&tp)
-            .is_some_and(|it| it.copies.substitutes.range(later).any(|(_, at)| it.is_gap(*at)))
     }
 
     pub(super) fn is_mirrored(&self, tp: TopicPartitionId) -> bool {

@@ -90,8 +90,7 @@ impl Oracle {
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
         let isr = partition.filter(|it| it.leader_epoch == epoch).map_or(&[][..], |it| &it.isr);
         let has = |node: &&NodeId| {
-            !self.damaged.contains(node)
-                && disks.log(**node, tp).is_some_and(|log| log.first_offset() < before)
+            !self.damaged.contains(node) && disks.log(**node, tp).is_some_and(|log| log.start() < before)
         };
         match isr.iter().find(has) {
             Some(node) => {

@@ -18,10 +18,8 @@ pub(crate) enum Cause {
     /// A power cut, a failed sync, or the death of the node.
     Crash,
     LostFiles,
-    /// Damage has made the replica start over.
+    /// The replica has set its log aside for a refill.
     Damage,
-    /// The follower has moved the records to a `-stray` directory, because its leader has other holes.
-    SetAside,
 }
 
 /// Records that a node has lost, and not synced again.
@@ -30,12 +28,6 @@ struct Hit {
     node: NodeId,
     offsets: Range<Offset>,
     cause: Cause,
-}
-
-impl Hit {
-    fn removes_files(&self) -> bool {
-        matches!(self.cause, Cause::LostFiles | Cause::SetAside)
-    }
 }
 
 /// The acknowledgements of one partition, and the faults that hit its logs.
@@ -117,16 +109,6 @@ impl Durability {
         let what =
             format!("{tp:?}: the acknowledged record at {offset} is gone from {held:?} after {hits:?}");
         wrong("acknowledged-survives", what)
-    }
-
-    /// Notes that a follower has these offsets only in a `-stray` directory, until it has fetched them again.
-    pub(super) fn set_aside(&mut self, node: NodeId, offsets: Range<Offset>) {
-        self.hits.push(Hit { node, offsets, cause: Cause::SetAside });
-    }
-
-    /// True if `node` has set the record at `offset` aside.
-    pub(super) fn is_set_aside(&self, node: NodeId, offset: Offset) -> bool {
-        self.hits_at(offset).any(|hit| hit.node == node && hit.cause == Cause::SetAside)
     }
 
     fn hits_at(&self, offset: Offset) -> impl Iterator<Item = &Hit> {
@@ -279,7 +261,7 @@ impl Oracle {
         let waiting = all.filter_map(|(topic, (index, partition))| {
             // A partition has no history if its first leader has died before it led.
             let history = self.partitions.get(&TopicPartitionId { topic: topic.id, partition: index });
-            let has_lost_files = history.is_some_and(|it| it.durability.hits.iter().any(Hit::removes_files));
+            let has_lost_files = history.is_some_and(|it| it.durability.lacks_files());
             let has_dead = self.balance.dead.iter().any(|node| partition.is_replica(*node));
             (!partition.has_leader() && (has_lost_files || has_dead))
                 .then(|| (Arc::clone(&topic.name), index))
@@ -292,10 +274,18 @@ impl Oracle {
         self.partitions.get(&tp).map_or(&[], |history| &history.durability.removals)
     }
 
+    /// True if another node than `node` has lost files, and still lacks their records.
+    pub(crate) fn lacks_files_beside(&self, node: NodeId, tp: TopicPartitionId) -> bool {
+        let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| &it.durability.hits);
+        hits.any(|hit| hit.node != node && hit.cause == Cause::LostFiles)
+    }
+
     /// True if another node than `node` has lost the record at `offset` with its files or its life.
     pub(crate) fn is_destroyed_beside(&self, node: NodeId, tp: TopicPartitionId, offset: Offset) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| it.durability.hits_at(offset));
-        hits.any(|hit| hit.node != node && (hit.removes_files() || self.balance.dead.contains(&hit.node)))
+        hits.any(|hit| {
+            hit.node != node && (hit.cause == Cause::LostFiles || self.balance.dead.contains(&hit.node))
+        })
     }
 }
 
@@ -321,6 +311,18 @@ mod tests {
         let mut durability = Durability { acknowledged: 10, hits, ..Durability::default() };
         durability.holds(2, 5);
         assert_eq!(excused(&durability), [3, 5]);
+    }
+
+    #[test]
+    fn excuses_a_loss_only_when_the_minimum_of_nodes_is_hit() {
+        let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+        let hit = |node, offsets| Hit { node, offsets, cause: Cause::LostFiles };
+        let hits = vec![hit(1, 0..8), hit(1, 0..9), hit(2, 6..9)];
+        let mut durability = Durability { hits, ..Durability::default() };
+        durability.note_minimum(2, 1);
+        durability.note_minimum(10, 2);
+        let excused = (0..10).filter(|offset| durability.check_excuse(tp, *offset).is_ok());
+        assert!(excused.eq([0, 1, 6, 7, 8]));
     }
 
     #[test]

@@ -1,15 +1,15 @@
-//! Checks that a hole does not change the outcome of the records before it.
+//! Checks that a gap does not change the outcome of the records before it.
 
 use std::collections::BTreeMap;
 
 use ottla_replica_core::Marker;
-use ottla_types::{NodeId, Offset, TopicPartitionId};
+use ottla_types::{NodeId, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
 use crate::log::{Batch, Log, Payload};
 
 impl Oracle {
-    /// Checks the log of a new leader. A transaction whose marker is in a hole needs a substitute with the
+    /// Checks the log of a new leader. A transaction whose marker is in a gap needs a substitute with the
     /// same outcome. The substitute may abort instead if no snapshot had the outcome.
     ///
     /// Only the first such leader counts. A later one may have lost the substitute with its log end.
@@ -22,7 +22,6 @@ impl Oracle {
         let history = self.partitions.get_mut(&tp).filter(|history| history.unclean.has_election);
         let (Some(history), Some(log)) = (history, disks.log(node, tp)) else { return Ok(()) };
         let batches = log.read(log.start(), log.end(), usize::MAX);
-        history.copies.note_substitutes(&batches);
         let mut markers = BTreeMap::new();
         for batch in batches.iter().rev().filter(|batch| batch.facts.transactional) {
             if batch.facts.control {
@@ -31,7 +30,7 @@ impl Oracle {
             }
             let own = markers.get(&batch.facts.producer_id).copied();
             let original = original_marker(&history.batches, batch, log);
-            let is_substitute = own.is_some_and(|own| own.facts.is_substitute());
+            let is_substitute = own.is_some_and(Batch::is_filler);
             let at = original.map_or(-1, |original| original.facts.base_offset);
             let is_first = (is_substitute || (original.is_some() && log.entry(at).is_none()))
                 && history.without_marker.insert((batch.facts.base_offset, batch.content));
@@ -47,7 +46,7 @@ impl Oracle {
                     self.transactions.decided(*transaction, true)?;
                 }
                 self.transactions.lost(batch);
-            } else if is_first && is_local && has_room(log, at) {
+            } else if is_first && is_local {
                 let what = format!(
                     "{tp:?}: node {node} leads with {:?} for the batch at {}; the marker at {at} was {:?}",
                     outcome(own),
@@ -73,10 +72,4 @@ fn original_marker<'a>(committed: &'a [Batch], batch: &Batch, log: &Log) -> Opti
     let marker = run.iter().find(|it| it.facts.control && it.facts.producer_id == batch.facts.producer_id)?;
     let at = marker.facts.base_offset;
     (at < log.end() && log.epochs().epoch_of(at) == Some(marker.leader_epoch)).then_some(marker)
-}
-
-/// True if `offset` is in a hole that substitutes do not fill.
-fn has_room(log: &Log, offset: Offset) -> bool {
-    let mut gap = (log.start()..=offset).rev().take_while(|at| log.entry(*at).is_none());
-    gap.any(|at| log.read(at, at + 1, 1).is_empty()) && (offset..log.end()).any(|at| log.entry(at).is_some())
 }

@@ -26,8 +26,8 @@ mod copies;
 mod deletion;
 mod durability;
 mod facts;
+mod gaps;
 mod groups;
-mod holes;
 mod losses;
 mod markers;
 mod ownership;
@@ -149,11 +149,11 @@ impl Oracle {
                 }
                 Ok(())
             }
-            Note::Led { tp, epoch, high_watermark } => {
+            Note::Led { tp, epoch, high_watermark, has_lost_start } => {
                 if self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic) {
                     self.ownership.led(now, node, *epoch);
                 }
-                self.led(node, *tp, *epoch, disks)?;
+                self.led(node, *tp, (*epoch, *has_lost_start), disks)?;
                 self.keeps_outcomes(node, *tp, disks)?;
                 self.inherited(node, *tp, *epoch, *high_watermark, disks)
             }
@@ -181,7 +181,6 @@ impl Oracle {
                 self.repairs += usize::from(*copied == Copied::All);
                 Ok(())
             }
-            Note::TookHole { tp, offsets } => self.took_hole(node, *tp, offsets),
             Note::StartedOver { tp } => self.started_over(node, *tp, disks),
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),

@@ -178,7 +178,7 @@ impl History {
         batches: &[Batch],
     ) -> Result<(), Violation> {
         let mut next = from;
-        for batch in batches.iter().filter(|batch| !batch.facts.is_substitute()) {
+        for batch in batches.iter().filter(|batch| !batch.is_filler()) {
             let base = batch.facts.base_offset;
             if (next..base).any(|offset| !self.may_skip(offset)) {
                 return wrong(
@@ -489,13 +489,13 @@ impl Oracle {
                     if !log.damage.is_empty() {
                         return Some(format!("{name} is damaged on node {replica}: {:?}", log.damage));
                     }
-                    let start = leader.first_offset().max(log.first_offset());
+                    let start = leader.start().max(log.start());
                     let differs = (start..leader.end()).find(|offset| {
                         leader.entry(*offset) != log.entry(*offset)
                             && !committed.is_some_and(|it| it.has_two_copies(*offset))
                     });
                     // The leader's log may begin with a gap.
-                    let keeps_deleted = (log.first_offset()..leader.first_offset()).any(|offset| {
+                    let keeps_deleted = (log.start()..leader.start()).any(|offset| {
                         offset < leader.start()
                             || (log.entry(offset).is_some()
                                 && !committed.is_some_and(|it| it.has_two_copies(offset)))

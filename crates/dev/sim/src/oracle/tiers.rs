@@ -68,8 +68,8 @@ impl Tier {
     ///
     /// Retention may have changed `log` in the same event. It began at most at its first `high_watermark`.
     fn given_up(&self, history: &History, log: &Log, high_watermark: Offset) -> Option<Offset> {
-        let first = log.entry(log.first_offset())?;
-        let mut earlier = (0..log.first_offset().min(high_watermark)).zip(&history.committed);
+        let first = log.entry(log.start())?;
+        let mut earlier = (0..log.start().min(high_watermark)).zip(&history.committed);
         earlier.find_map(|(offset, (entry, _))| {
             let fits = (0..=first.leader_epoch).contains(&entry.leader_epoch);
             (offset >= self.deleted.max(log.start()) && fits && self.has(offset, *entry)).then_some(offset)
@@ -133,7 +133,7 @@ impl Tiers {
                     let what = format!("{tp:?}: node {node} leads without the copied record at {offset}");
                     return wrong("resumed-keeps-log-start", what);
                 }
-                tier.deleted = tier.deleted.max(log.first_offset());
+                tier.deleted = tier.deleted.max(log.start());
             }
             Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
             Note::Tiers { event, .. } => return self.happened(node, *tp, event, log, histories.get(tp)),
@@ -280,7 +280,7 @@ fn check_served(
     let offset = batch.facts.last_offset;
     let served = batch.entry(offset);
     let own = log.entry(offset);
-    let is_from_gap = batch.facts.is_substitute() && history.is_some_and(|it| it.was_in_gap(offset));
+    let is_from_gap = batch.is_filler() && history.is_some_and(|it| it.was_in_gap(offset));
     if own.is_some() && served != own && !is_from_gap {
         let what = format!("{tp:?}: node {node} serves {served:?} at {offset}; its log had {own:?}");
         return wrong("remote-reads-keep-lineage", what);

@@ -2,8 +2,8 @@
 //! records are committed. All other checks stay.
 //!
 //! If the topic or the operator allows an unclean election, the leader may lack any record. Every other such
-//! election is a recovery: the leader may lack a committed record only if `min.insync.replicas` nodes have lost
-//! it, and no replica that the election had to wait for has it.
+//! election is a recovery: the leader may lack a committed record only if `min.insync.replicas` nodes have
+//! lost it, and no replica that the election had to wait for has it.
 //!
 //! The election is committed before the new leader starts. Meanwhile the old leader may commit more records.
 //! When the new leader starts, the records that its log lacks are lost. Later reports from earlier epochs do
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
+use ottla_replica_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
@@ -29,6 +30,8 @@ struct Election {
     allowed: bool,
     /// The replicas whose records the leader must have otherwise.
     due: Vec<NodeId>,
+    /// The replicas that were last in sync or eligible.
+    members: Vec<NodeId>,
     /// True if this election has not waited for some replica, or an earlier one whose leader has not started.
     has_skipped: bool,
 }
@@ -103,6 +106,16 @@ impl History {
         lacked.unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }
 
+    /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
+    fn beats(&self, other: &Log, is_member: bool, winner: &Log) -> bool {
+        let is_visible = match other.loss {
+            Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
+            // If all records of the winner are deleted, no epoch shows that an older log continues it.
+            _ => is_member || winner.start() < winner.end() || other.start() >= winner.end(),
+        };
+        is_visible && self.kept_by(Some(other.files())) > self.kept_by(Some(winner))
+    }
+
     /// Checks that the faults explain each committed record from `from` on that no disk has.
     fn check_vanished(
         &self,
@@ -112,7 +125,7 @@ impl History {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let is_stored = |offset| {
-            disks.0.keys().filter_map(|node| disks.log(*node, tp)).any(|log| self.is_in(log, offset))
+            disks.0.keys().filter_map(|node| disks.log(*node, tp)).any(|log| self.is_in(log.files(), offset))
         };
         let mut vanished = (from..self.end()).filter(|offset| !self.is_gap(*offset) && !is_stored(*offset));
         vanished.try_for_each(|offset| self.durability.check_loss(tp, offset, always))
@@ -154,10 +167,8 @@ impl History {
         }
         self.recommit(fork, elected, log);
         // The high watermark begins at the first offset of the log, without a move.
-        while self.end() < log.first_offset() && log.entry(self.end()).is_none() && self.commit_gap(elected) {
-        }
-        let gaps: Vec<_> =
-            (log.first_offset()..log.end()).filter(|offset| log.entry(*offset).is_none()).collect();
+        while self.end() < log.start() && log.entry(self.end()).is_none() && self.commit_gap(elected) {}
+        let gaps: Vec<_> = (log.start()..log.end()).filter(|offset| log.entry(*offset).is_none()).collect();
         self.unclean.gaps.extend(gaps.iter().map(|offset| (*offset, elected)));
         self.producers.clear();
         let end = Offset::try_from(self.committed.len()).expect("few");
@@ -203,7 +214,7 @@ impl Oracle {
         &mut self,
         node: NodeId,
         tp: TopicPartitionId,
-        epoch: LeaderEpoch,
+        (epoch, has_lost_start): (LeaderEpoch, bool),
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let Some(log) = disks.log(node, tp) else { return Ok(()) };
@@ -211,16 +222,19 @@ impl Oracle {
         let history = self.partitions.entry(tp).or_default();
         // A leader may learn of its election after the controller has replaced it.
         let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
-        if let Some(election) = earlier.last() {
+        if let Some(mut election) = earlier.last() {
+            // The removal of the oldest files counts as a deletion. In a tiered log it leaves a gap instead.
+            if has_lost_start && log.remote_start().is_none() {
+                history.deleted = history.deleted.max(log.start().min(history.end()));
+            }
+            election.allowed |= has_lost_start && log.remote_start().is_some();
             let kept = history.kept_by(Some(log));
             if !election.allowed && kept < history.end() {
-                let has_more = |other: &&NodeId| {
-                    let log = disks.log(**other, tp);
-                    let is_set_aside =
-                        log.and_then(Log::hole).is_some() && history.durability.is_set_aside(**other, kept);
-                    history.kept_by(log) > kept && !is_set_aside
+                let beats = |other: &&NodeId| {
+                    let is_member = election.members.contains(other);
+                    disks.log(**other, tp).is_some_and(|other| history.beats(other, is_member, log))
                 };
-                if let Some(other) = election.due.iter().find(has_more) {
+                if let Some(other) = election.due.iter().find(beats) {
                     let what =
                         format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
                     return wrong("most-complete-leads", what);
@@ -228,11 +242,6 @@ impl Oracle {
                 // The log may also end before a gap that an earlier loss has left.
                 let record = (kept..history.end()).find(|offset| !history.is_gap(*offset));
                 record.iter().try_for_each(|record| history.durability.check_excuse(tp, *record))?;
-                if let Some(record) = record
-                    && !disks.0.keys().any(|other| has_more(&other))
-                {
-                    history.durability.check_loss(tp, record, self.variant.always_syncs)?;
-                }
                 history.check_vanished(tp, kept, self.variant.always_syncs, disks)?;
             }
             let fork = history.lacks(Some(log), 0, Offset::MAX);
@@ -341,7 +350,8 @@ impl Oracle {
                 due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
             unclean.skipped_logs |= allowed || has_skipped;
-            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, has_skipped });
+            let members = [&old.isr[..], &old.elr, &old.last_known_elr].concat();
+            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, members, has_skipped });
             self.recoveries += usize::from(!allowed);
         }
     }

@@ -106,7 +106,7 @@ impl Checks {
     ) -> Result<(), Violation> {
         let log = |tp: &TopicPartitionId| worlds[side].nodes.get(&node)?.disk.logs.get(tp);
         match note {
-            Note::Led { tp, epoch, high_watermark } => {
+            Note::Led { tp, epoch, high_watermark, .. } => {
                 self.serves(side, log(tp), 0, *high_watermark);
                 if let Some(log) = log(tp) {
                     let gap = self.new_gap(&worlds[side].oracle, *tp, *epoch, log);
@@ -220,31 +220,19 @@ impl Checks {
 fn open_batches(oracle: &Oracle, name: Name) -> Vec<BatchInfo> {
     let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.facts.transactional);
     let last: BTreeMap<_, _> = batches.map(|it| (it.facts.producer_id, it.facts)).collect();
-    let tp = oracle.id_of(name.0, name.1);
-    last.into_values().filter(|facts| !facts.control && !oracle.has_substitute(tp, facts)).collect()
+    last.into_values().filter(|facts| !facts.control).collect()
 }
 
 fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
     open_batches(oracle, name).first().map(|facts| format!("{name:?} has no marker for {facts:?}"))
 }
 
-/// True if the source will send no marker for a copied transaction, because a hole has ended it there.
-pub(super) fn has_orphaned_transaction(source: &Oracle, copy: &Oracle) -> bool {
-    partitions().any(|name| {
-        let tp = source.id_of(name.0, name.1);
-        open_batches(copy, name)
-            .iter()
-            .any(|it| source.has_gap(tp, it.last_offset) || source.has_substitute(tp, it))
-    })
-}
-
-/// Checks that both clusters have the same batches, and no open transaction. The standby keeps the batches
-/// that its source has lost within its log.
+/// Checks that both clusters have the same batches, and no open transaction.
 pub(super) fn check_equal(worlds: &[World], standby: usize) -> Result<(), Violation> {
     let source = &worlds[1 - standby].oracle;
     partitions().try_for_each(|name| {
         let differs = &committed(source, name) ^ &committed(&worlds[standby].oracle, name);
-        let differs = differs.into_iter().find(|it| !source.has_gap(source.id_of(name.0, name.1), it.1));
+        let differs = differs.first();
         unless(
             "copy-catches-up",
             differs.map(|it| format!("{name:?}: only one cluster has the batch {it:?}")),

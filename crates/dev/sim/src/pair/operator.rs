@@ -2,10 +2,7 @@
 
 use ottla_mirror_core::{Change, stored::Mirror};
 
-use super::{
-    Pair,
-    tool::{SOURCE_HAS_HOLE, names},
-};
+use super::{Pair, tool::names};
 use crate::{
     client::{Client, Copier, Producer},
     env::Addr,
@@ -49,13 +46,6 @@ fn kill_applications(world: &mut World) {
 
 impl Pair<'_> {
     pub(super) fn operate(&mut self, switches: u64) -> Result<(), Violation> {
-        match self.switch_back_and_forth(switches) {
-            Err(end) if end.check == SOURCE_HAS_HOLE => self.switch_in_emergency(),
-            outcome => outcome,
-        }
-    }
-
-    fn switch_back_and_forth(&mut self, switches: u64) -> Result<(), Violation> {
         self.found()?;
         for _ in 0..switches {
             self.start_mirror()?;

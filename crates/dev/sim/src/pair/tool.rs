@@ -7,22 +7,19 @@ use ottla_mirror_core::{
     stored::MirroredTopic,
     to_json,
 };
-use ottla_types::{NodeId, Offset};
+use ottla_types::NodeId;
 
 use super::{Attempt, Pair, checks::Promise};
 use crate::{
     PlantedFault,
     message::Message,
     mirroring::{MIRROR, OUTSIDE, TOPICS, alteration, merged, query},
-    oracle::{Violation, wrong},
+    oracle::Violation,
     skew::Skew,
 };
 
 /// Longest wait of the tool for a response, in microseconds. A later response is missing.
 const TIMEOUT_US: u64 = 1_500_000;
-/// The source has lost records that the mirror needs: the last common batch, or a part of an open
-/// transaction. The mirror must keep its copy. The run then ends with the remedy, an emergency switch.
-pub(super) const SOURCE_HAS_HOLE: &str = "source-has-hole";
 
 pub(super) fn names() -> Vec<String> {
     TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
@@ -88,28 +85,12 @@ impl Pair<'_> {
         Ok(waiting.map_or_else(|| check_copies(&status, &names()), |partition| Err(format!("{partition:?}"))))
     }
 
-    /// True if the source has lost the standby's batch at this offset, or all of its batches.
-    fn differs_by_hole(&self, topic: &str, index: i32, offset: Offset) -> bool {
-        let [standby, source] = [self.standby, 1 - self.standby].map(|side| &self.worlds[side].oracle);
-        let tp = standby.id_of(topic, index);
-        let has_batch = !standby.has_gap(tp, offset) || standby.is_substitute(tp, offset);
-        let theirs = source.committed_batches(topic, index);
-        let is_common = |content| theirs.iter().any(|it| it.content == content);
-        let is_related = standby.committed_batches(topic, index).iter().any(|it| is_common(it.content));
-        if has_batch { source.has_gap(source.id_of(topic, index), offset) } else { !is_related }
-    }
-
     /// Agrees to each truncation that a report asks for, like `--recover --truncate`.
     fn recover(&mut self, status: &Status) -> Result<(), Violation> {
         let mut ends = Vec::new();
         let mut consents = Vec::new();
         for (topic, _, index, partition) in status.partitions() {
             let problem = partition.and_then(|it| it.problem.as_ref());
-            if let Some(Problem::Differs(end @ 1..)) = problem
-                && self.differs_by_hole(topic, index, end - 1)
-            {
-                return wrong(SOURCE_HAS_HOLE, format!("{topic}-{index} before {end}"));
-            }
             let consent = problem.and_then(Problem::consent_to_truncate);
             if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
                 ends.push((topic.to_owned(), index, offset));
@@ -150,14 +131,6 @@ impl Pair<'_> {
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
             let verdict = drain.judge(&round, began, Skew::TRUE.local(pair.now()));
             pair.recover(&round.logs)?;
-            if verdict.as_ref().is_err_and(|reason| reason.contains("a transaction is open"))
-                && super::checks::has_orphaned_transaction(
-                    &pair.worlds[1 - pair.standby].oracle,
-                    &pair.worlds[pair.standby].oracle,
-                )
-            {
-                wrong(SOURCE_HAS_HOLE, "the drain rightly waits for a marker".to_owned())?;
-            }
             logs = round.logs;
             // A late request of a canceled switch may have stopped a topic again.
             let copies = pair.copies();

@@ -68,16 +68,14 @@ impl Replica {
     }
 
     pub(crate) fn truncate_copy(&mut self, env: &mut Env<'_>, log: &mut Log, offset: Offset) {
-        let mut effects = Effects { truncate_to: Some(offset), ..Effects::default() };
-        self.partition.list_cut(offset, &mut effects);
-        self.cut_copy(env, log, effects);
+        self.cut_copy(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
     }
 
     fn cut_copy(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {
         let offsets = effects.truncate_to.unwrap_or(log.start())..log.end();
         let removed = offsets.map(|offset| (offset, log.entry(offset).unwrap_or(Entry::GAP)));
         self.note_change(env, MirrorEvent::Cuts(removed.collect()));
-        self.perform(env, log, &mut effects, false);
+        self.perform(env, log, &mut effects);
         self.publish(env, log, &effects);
     }
 

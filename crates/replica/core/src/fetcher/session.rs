@@ -15,15 +15,6 @@ pub struct PartitionFetch {
     pub last_epoch: LeaderEpoch,
     /// The follower's log start.
     pub log_start: Offset,
-    /// The [epoch of the log's holes](crate::Holes::epoch).
-    pub hole_epoch: LeaderEpoch,
-}
-
-impl PartitionFetch {
-    /// True if the leader must compare the holes. A follower with a record of its epoch has passed that.
-    pub fn may_have_other_holes(&self) -> bool {
-        self.last_epoch < self.leader_epoch
-    }
 }
 
 /// A request: all partitions, or only the changed ones.

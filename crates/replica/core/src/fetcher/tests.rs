@@ -10,7 +10,7 @@ pub(super) fn key(partition: i32) -> TopicPartitionId {
 }
 
 pub(super) fn at(log_end: Offset) -> Position {
-    Position { log_start: 0, log_end, last_epoch: 0, has_hole: false, hole_epoch: -1 }
+    Position { log_start: 0, log_end, last_epoch: 0, must_refill: false }
 }
 
 /// Returns a core that follows partitions 0 to `partitions` in epoch 3.
@@ -40,7 +40,7 @@ fn sends_only_changed_partitions_in_a_session() {
     assert_eq!((request.session_id, request.session_epoch), (0, 0));
     assert_eq!(named(&request), [(0, 10), (1, 10), (2, 10)]);
     assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
-    let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0, hole_epoch: -1 };
+    let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0 };
     assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), Verdict::Apply(sent));
     core.progressed(&key(1), 3, at(15));
     let request = fetch(&mut core, 1);
@@ -65,10 +65,10 @@ fn sends_only_changed_partitions_in_a_session() {
 }
 
 #[test]
-fn reports_its_log_start_only_when_the_hole_is_closed() {
+fn reports_its_log_start_only_when_it_need_not_refill() {
     let mut core = core(0);
-    core.assign(key(0), 3, Position { has_hole: true, ..at(10) });
-    assert_eq!(fetch(&mut core, 0).partitions[0].1.log_start, START_WITH_HOLE);
+    core.assign(key(0), 3, Position { must_refill: true, ..at(10) });
+    assert_eq!(fetch(&mut core, 0).partitions[0].1.log_start, START_BEFORE_REFILL);
     assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
     core.progressed(&key(0), 3, at(10));
     assert_eq!(fetch(&mut core, 1).partitions[0].1.log_start, 0);
@@ -263,7 +263,7 @@ fn reports_a_higher_log_start_only_after_its_sync() {
 #[test]
 fn syncs_new_records_before_it_reports_them() {
     let id = TopicPartitionId { topic: ottla_types::TopicId::METADATA, partition: 0 };
-    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1, has_hole: false, hole_epoch: -1 };
+    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1, must_refill: false };
     let mut core = Core::new(1000).syncing(true);
     core.assign(id, 1, at(5));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]), "an earlier process may have written them");

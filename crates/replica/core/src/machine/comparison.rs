@@ -9,14 +9,14 @@ use ottla_types::{LeaderEpoch, Offset};
 use super::{Effects, Partition};
 use crate::{
     EpochEnd, FollowerFetch,
-    fetcher::{Position, START_WITH_HOLE},
+    fetcher::{Position, START_BEFORE_REFILL},
 };
 
 impl Partition {
     /// True if this follower's records are committed, or come from its leader, or were compared with that
     /// leader's. Otherwise, the follower must not append.
     pub fn matches_leader(&self) -> bool {
-        self.complete_end() <= self.matched_end
+        self.log_end <= self.matched_end && !self.must_refill()
     }
 
     pub(super) fn begin_comparison(&mut self, leader_epoch: LeaderEpoch) {
@@ -24,23 +24,25 @@ impl Partition {
         self.matched_end = if is_from_leader { Offset::MAX } else { self.high_watermark };
     }
 
-    /// Gives up all records if the leader could not compare them. The leader has deleted all their offsets.
+    /// Begins the refill of a broken log. Only now is it certain that a leader exists, because the metadata
+    /// can name a dead one. Also gives up records that the leader could not compare, because it has deleted
+    /// all their offsets.
     pub(super) fn leader_answered(&mut self, leader_start: Offset, out: &mut Effects) {
-        let Position { log_start, log_end, .. } = self.position();
-        if !self.matches_leader() && log_start < log_end && log_end <= leader_start {
+        self.accept_start(leader_start, out);
+        let Position { log_start, log_end, must_refill, .. } = self.position();
+        if must_refill {
+            out.start_over_at = Some(0);
+        } else if !self.matches_leader() && log_start < log_end && log_end <= leader_start {
             out.start_over_at = Some(log_end);
-            return;
-        }
-        self.matched_end = Offset::MAX;
-        if let Some(hole) = self.hole() {
-            self.truncate(hole, out);
+        } else {
+            self.matched_end = Offset::MAX;
         }
     }
 
-    /// True if a follower has records after a hole, or only at offsets that this leader has deleted. That
-    /// follower must not be elected before it has applied a response.
+    /// True if a follower may have to refill, or has records only at offsets that this leader has deleted.
+    /// That follower must not be elected before it has applied a response.
     pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
-        fetch.log_start == START_WITH_HOLE
+        fetch.log_start == START_BEFORE_REFILL
             || (fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start))
     }
 
@@ -59,7 +61,7 @@ impl Partition {
             // An unclean leader still has records that this replica has deleted. It must fetch them again.
             out.start_over_at = Some(0);
         } else {
-            self.cut_back(agreed.min(self.complete_end()), out);
+            self.cut_back(agreed.min(self.log_end), out);
         }
     }
 
@@ -69,6 +71,7 @@ impl Partition {
         if self.leader().is_some() {
             return;
         }
+        self.accept_start(leader_start, out);
         let Position { log_start, log_end, .. } = self.position();
         if leader_end < log_start {
             // The two logs have no records in common.
@@ -175,6 +178,6 @@ mod tests {
             let fetch = FollowerFetch { broker: 2, broker_epoch: 5, offset: 20, log_start };
             on(&mut leader, Event::FollowerFetched(fetch)).propose_isr.is_some()
         };
-        assert_eq!([0, START_WITH_HOLE, 20].map(is_proposed), [false, false, true]);
+        assert_eq!([0, START_BEFORE_REFILL, 20].map(is_proposed), [false, false, true]);
     }
 }

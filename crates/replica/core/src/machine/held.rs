@@ -6,7 +6,7 @@
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition, Role, State};
-use crate::{LeaderEpochs, LeaderTerm, Lineage, ProducerTable, RemoteHead};
+use crate::{LeaderEpochs, LeaderTerm, Lineage, ProducerTable, RemoteHead, recovery::Loss};
 
 /// Reason why an elected replica may lack records that the bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,21 +74,31 @@ impl Partition {
         }
     }
 
-    /// True if the log has a hole, or a transaction without a marker. The bucket mends both if it has all
-    /// offsets of the log, because only records of ended transactions are copied.
+    /// True if the log lacks records before its end, or has a transaction without a marker. The bucket
+    /// repairs both if it has all offsets of the log, because only records of ended transactions are copied.
     pub fn is_incomplete(&self) -> bool {
-        self.hole().is_some() || self.has_open_transactions()
+        self.must_refill() || self.has_open_transactions()
     }
 
     /// Returns the former local start if the first local files are lost. The bucket may have their records.
     pub fn lost_start(&self) -> Option<Offset> {
-        self.hole().filter(|hole| *hole < self.local_start)
+        self.loss()?.former_start().filter(|start| *start < self.local_start)
+    }
+
+    /// Returns the loss that the log has once `head` is attached. Other replicas may have the records between
+    /// the two, so this log then counts as salvaged.
+    pub fn loss_after(&self, head: &RemoteHead) -> Option<Loss> {
+        let has_gap = head.local_start < self.local_start;
+        if has_gap { Some(Loss::salvaged(self.loss(), None, head.local_start)) } else { self.loss() }
     }
 
     /// Notes that this held replica has put the remote records of `head` before its local ones. The local log
     /// now reaches back to the head, without records. `producers` are those of the whole log.
     pub fn head_attached(&mut self, head: &RemoteHead, producers: ProducerTable, out: &mut Effects) {
         assert!(head.local_start <= self.local_start, "the head ends before the local records");
+        self.loss = self.loss_after(head).map(Box::new);
+        self.high_watermark =
+            if head.local_start < self.local_start { head.local_start } else { self.high_watermark };
         self.log_start = head.log_start;
         self.epochs.advance_start(self.local_start);
         self.local_start = head.local_start;
@@ -128,7 +138,7 @@ mod tests {
     use ottla_types::{ErrorCode, Millis};
 
     use super::*;
-    use crate::{Brokers, Event, FetchPosition, Rules, View, recovery::Loss};
+    use crate::{Brokers, Event, FetchPosition, Rules, View};
 
     fn opened(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> Partition {
         let epochs = LeaderEpochs::new(epochs.iter().copied());
@@ -175,7 +185,7 @@ mod tests {
     #[test]
     fn doubts_log_when_it_may_be_behind() {
         let log = || opened(&[(2, 0)], 9);
-        let loss = Some(Loss { synced: 20, hole: None });
+        let loss = Some(Loss::End);
         assert_eq!(log().doubt(&term(3)), Some(Doubt::Unchecked));
         assert_eq!(log().doubt(&term(2)), Some(Doubt::Loss), "the metadata is old");
         assert_eq!(log().after_restart(true, None).doubt(&term(3)), Some(Doubt::Loss));
@@ -187,7 +197,7 @@ mod tests {
     fn keeps_old_log_start_when_first_files_are_lost() {
         let epochs = LeaderEpochs::new([(2, 0)]);
         let partition = Partition::new(1, Rules::default(), (10, 20), 20, epochs, Default::default());
-        let mut partition = partition.after_restart(true, Some(Loss { synced: 20, hole: Some(3) }));
+        let mut partition = partition.after_restart(true, Some(Loss::Start { former_start: 3 }));
         on(&mut partition, Event::Hold { leader_epoch: 4 });
         assert_eq!(partition.lineage().log_start, 3);
     }

@@ -3,8 +3,8 @@
 use ottla_types::{ErrorCode, FinishedSwitch, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
 use crate::{
-    Brokers, EpochEnd, FollowerFetch, Holes, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal,
-    ProducerTable, RemoteHead,
+    Brokers, EpochEnd, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal, ProducerTable,
+    RemoteHead,
 };
 
 /// Settings of the rules. They can change at any time.
@@ -83,15 +83,6 @@ pub enum Event {
     },
     /// The leader reported that the logs diverge after the end of this epoch.
     Diverged(EpochEnd),
-    /// The epochs of both logs agree, but the leader has another list of holes.
-    HolesDiffer {
-        /// The leader's list.
-        holes: Holes,
-        /// Log start of the leader.
-        log_start: Offset,
-        /// True if this replica is in sync or eligible to lead, by metadata that has the leader's epoch.
-        is_eligible: bool,
-    },
     /// The leader's log does not contain the end offset of this log.
     OutOfRange {
         /// Log start of the leader.
@@ -99,7 +90,7 @@ pub enum Event {
         /// Log end of the leader.
         leader_end: Offset,
     },
-    /// This follower gives up all its records, and fetches them again. It must not be eligible to lead
+    /// This follower sets its log aside, and fetches all records again. It must not be eligible to lead
     /// meanwhile.
     StartOver,
     /// The log was truncated.
@@ -134,6 +125,10 @@ pub enum Event {
 /// Tasks for the driver, in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
+    /// Set the segments aside before `start_over_at`, instead of deleting them.
+    pub keeps_files: bool,
+    /// Give the batches from this offset on the epoch of this leader, whose log was salvaged.
+    pub restamp_from: Option<Offset>,
     /// Truncate the log to this end offset, then report [`Event::Truncated`].
     pub truncate_to: Option<Offset>,
     /// Remove all records and let the log start at this offset, then report [`Event::StartedOver`].
@@ -144,11 +139,8 @@ pub struct Effects {
     pub assign_epoch: Option<(LeaderEpoch, Offset)>,
     /// Advance the log start to this offset.
     pub advance_log_start: Option<Offset>,
-    /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log, also before
-    /// `start_over_at`.
+    /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log.
     pub store_loss: bool,
-    /// Store the new value of [`Partition::holes`](crate::Partition::holes) with the log.
-    pub store_holes: bool,
     /// Propose this in-sync set to the controller.
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.

@@ -5,7 +5,7 @@
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset};
 
 use super::{AppendRefusal, Effects, Partition, State};
-use crate::{BatchInfo, EpochEnd, Holes, LeaderEpochs, Origin, TransactionEnd, producers::reset_limit};
+use crate::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd, producers::reset_limit};
 
 /// The log of a leader, for a comparison with the source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,11 +16,9 @@ pub struct CopiedLog {
     pub end: Offset,
     /// The epochs of its batches.
     pub epochs: LeaderEpochs,
-    /// The holes with which it was elected. They may be filled by now.
-    pub holes: Holes,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
-    /// True if the leader has truncated its log or listed a hole, and may append only in a new epoch.
+    /// True if the leader has truncated its log, and may append only in a new epoch.
     pub needs_epoch: bool,
     /// True if the topic is [starting](MirrorState::Starting), and all markers are committed.
     pub is_sealed: bool,
@@ -39,7 +37,7 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.copies)
     }
 
-    /// True if this leader's records after a hole must go, so that its log is a prefix of the source's.
+    /// True if this leader's records after a gap must go, so that its log is a prefix of the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
         self.leads_copy() || self.rules.mirror == Some(MirrorState::Stopping)
     }
@@ -81,12 +79,8 @@ impl Partition {
             start: self.log_start,
             end: self.log_end,
             epochs: self.epochs.clone(),
-            holes: self.holes.clone(),
             has_open_transactions: self.producers().open_before(Offset::MAX).next().is_some(),
-            // An epoch identifies a list of holes, so a cut must not add to the list of this election.
-            needs_epoch: self
-                .leader()
-                .is_some_and(|it| it.has_truncated || self.holes.epoch() == it.leader_epoch),
+            needs_epoch: self.leader().is_some_and(|leader| leader.has_truncated),
             is_sealed: self.rules.mirror == Some(MirrorState::Starting) && !self.awaits_markers(),
         }
     }
@@ -98,7 +92,7 @@ impl Partition {
     pub fn accepts_copy(&self, epoch: LeaderEpoch, end: Offset) -> bool {
         let is_open = self.leader().is_some_and(|leader| leader.copies && !leader.has_truncated);
         let is_wanted = self.rules.mirror == Some(MirrorState::Mirroring);
-        is_open && is_wanted && self.hole().is_none() && self.leader_epoch() == epoch && self.log_end == end
+        is_open && is_wanted && self.gap().is_none() && self.leader_epoch() == epoch && self.log_end == end
     }
 
     /// Records a batch that a mirror has appended. `epoch` is the batch's leader epoch. `time` has the
@@ -141,7 +135,7 @@ impl Partition {
 
     /// Removes the last epoch of a copy if it has no batch. It would hide lower epochs of the source.
     pub(super) fn drop_unused_epoch(&self, out: &mut Effects) {
-        if !self.rules.mirror.is_some_and(MirrorState::is_copy) || self.hole().is_some() {
+        if !self.rules.mirror.is_some_and(MirrorState::is_copy) || self.must_refill() {
             return;
         }
         // After retention has deleted all records, their last epoch looks the same.

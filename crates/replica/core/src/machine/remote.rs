@@ -25,7 +25,7 @@ impl Partition {
     pub fn lineage(&self) -> Lineage {
         let Self { log_start, local_start, log_end, .. } = *self;
         // The loss of the first files has moved the log start. The bucket may still have their records.
-        let log_start = if self.held_in().is_some() { self.position().log_start } else { log_start };
+        let log_start = self.held_in().and(self.lost_start()).map_or(log_start, |lost| lost.min(log_start));
         Lineage { epochs: self.epochs.clone(), log_start, local_start, log_end }
     }
 
@@ -43,7 +43,7 @@ impl Partition {
         // An earlier leader has copied the segment, and had deleted the records before its first epoch.
         head.log_start =
             head.epochs.entries().first().map_or(head.log_start, |(_, first)| head.log_start.max(*first));
-        if self.leader().is_none() && head.local_start > self.complete_end().max(head.log_start) {
+        if self.leader().is_none() && head.local_start > self.position().log_end.max(head.log_start) {
             head.epochs.truncate_to(head.local_start);
             head.epochs.advance_start(head.log_start);
             out.start_from = Some(head);

@@ -1,4 +1,4 @@
-//! A replica after a crash or with damaged files, until it has caught up with a leader (docs/adr/0024).
+//! A replica after a crash or with a loss, until it has caught up with a leader or leads (docs/adr/0081).
 
 use ottla_types::{Millis, NO_LEADER, Offset};
 
@@ -33,29 +33,29 @@ impl Partition {
         }
     }
 
-    pub(super) fn hole(&self) -> Option<Offset> {
-        self.loss.as_ref()?.hole
+    /// Returns the first offset that a salvage has given up.
+    pub fn gap(&self) -> Option<Offset> {
+        Some(self.loss()?.gap()?.clamp(self.local_start, self.log_end))
+    }
+
+    /// True if the log is no true prefix of the partition, so that it may have to be replaced.
+    pub fn must_refill(&self) -> bool {
+        self.loss().is_some_and(|loss| loss != Loss::End)
     }
 
     /// Returns the offset up to which the log has all records.
     pub(super) fn complete_end(&self) -> Offset {
-        self.hole().unwrap_or(self.log_end)
+        self.gap().unwrap_or(self.log_end)
     }
 
-    /// Returns the position from which a follower fetches. A log with a hole counts as if it ended there.
+    /// Returns the position from which a follower fetches. A salvaged log counts as empty, like a closed one.
     pub fn position(&self) -> Position {
-        let last_epoch = match self.hole() {
-            Some(hole) => self.epochs.epoch_of(hole - 1),
-            None => self.epochs.latest().map(|(epoch, _)| epoch),
-        };
-        let log_end = self.complete_end();
-        Position {
-            log_start: self.log_start.min(log_end),
-            log_end,
-            last_epoch: last_epoch.unwrap_or(-1),
-            has_hole: self.hole().is_some(),
-            hole_epoch: self.holes.epoch(),
+        let must_refill = self.must_refill();
+        if self.gap().is_some() {
+            return Position { log_start: 0, log_end: 0, last_epoch: -1, must_refill };
         }
+        let last_epoch = self.epochs.latest().map_or(-1, |(epoch, _)| epoch);
+        Position { log_start: self.log_start, log_end: self.log_end, last_epoch, must_refill }
     }
 
     /// Returns the report for the controller. `None` if the partition has a leader.
@@ -65,10 +65,11 @@ impl Partition {
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
-        Some(LogReport { leader_epoch, start, end, epochs, is_broken: self.loss.is_some() })
+        let loss = self.gap().map(|_| Loss::Closed { end: self.log_end, missing: 0 }).or(self.loss());
+        Some(LogReport { leader_epoch, start, end, epochs, loss })
     }
 
-    /// Notes that the disk may lack the loss or the holes. Later elections rely on them, so a
+    /// Notes that the disk may still have the loss. The next start would then treat the log as broken, so a
     /// leader with other replicas commits nothing until [`stored`](Self::stored).
     pub fn await_store(&mut self) {
         self.awaits_store = true;
@@ -79,34 +80,57 @@ impl Partition {
         self.awaits_store
     }
 
-    /// Notes that the disk has the loss and the holes.
+    /// Notes that the disk has the present loss.
     pub fn stored(&mut self, now: Millis, out: &mut Effects) {
         self.awaits_store = false;
         self.publish_if_advanced(now, out);
     }
 
-    /// Gives up all records. The loss lasts until the replica has caught up.
+    /// Sets all records aside. The loss lasts until the replica has caught up.
     pub(super) fn start_over(&mut self, out: &mut Effects) {
         if self.leader().is_none() {
-            let loss = Loss { synced: self.high_watermark, hole: None };
-            self.loss = Loss::merge(self.loss(), Some(loss), self.log_end).map(Box::new);
-            out.store_loss = true;
+            self.loss.get_or_insert_with(|| Box::new(Loss::End));
+            out.keeps_files = true;
             out.start_over_at = Some(self.position().log_start);
             out.moved = true;
         }
     }
 
-    /// Forgets the hole once the log has no records after it.
-    pub(super) fn close_hole(&mut self, out: &mut Effects) {
-        if let Some(loss) = &mut self.loss
-            && loss.hole.take_if(|hole| self.log_end <= *hole || self.local_start == self.log_end).is_some()
-        {
-            out.store_loss = true;
-            if self.leader().is_some() && !self.leads_copy() {
-                // The mirror stops, so nothing is fetched again. The cut has also removed the leader's epoch.
-                self.begin_epoch(out);
-                self.trusted(out);
-            }
+    /// Accepts the loss of the oldest segments, if the leader has none of their records either.
+    pub(super) fn accept_start(&mut self, leader_start: Offset, out: &mut Effects) {
+        if matches!(self.loss(), Some(Loss::Start { .. })) && leader_start >= self.local_start {
+            self.became_prefix(out);
+        }
+    }
+
+    /// Notes that a broken log now lacks only its end.
+    pub(super) fn became_prefix(&mut self, out: &mut Effects) {
+        if !self.must_refill() {
+            return;
+        }
+        self.loss = Some(Box::new(Loss::End));
+        out.store_loss = true;
+        if self.leader().is_some() && !self.leads_copy() {
+            // The mirror stops, so nothing is fetched again. The cut has also removed the leader's epoch.
+            self.begin_epoch(out);
+            self.trusted(out);
+        }
+    }
+
+    /// Lets this leader's epoch begin at the gap of its salvaged log.
+    ///
+    /// Other replicas may still have the lost records. With the old epochs they would take their logs for
+    /// equal, so a leader whose disk has refused the change must not lead.
+    pub(crate) fn restamped(&mut self, from: Offset, is_done: bool, out: &mut Effects) {
+        let epoch = self.leader_epoch();
+        if is_done {
+            self.epochs.truncate_to(from);
+            self.epochs.assign(epoch, from);
+            out.assign_epoch = Some((epoch, from));
+            self.trusted(out);
+        } else {
+            out.propose_isr = None;
+            self.follow(NO_LEADER, epoch, out);
         }
     }
 
@@ -121,14 +145,35 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{EpochEnd, Event, LeaderEpochs, Rules};
+    use ottla_types::NodeId;
 
-    /// Returns a follower with the offsets 0 to 30, of which 10 to 20 are missing.
-    fn with_hole() -> Partition {
-        let epochs = LeaderEpochs::new([(1, 0), (3, 20), (4, 30)]);
-        let partition = Partition::new(1, Rules::default(), (0, 30), 30, epochs, Default::default());
-        partition.after_restart(true, Some(Loss { synced: 30, hole: Some(10) }))
+    use super::*;
+    use crate::{Brokers, Event, LeaderEpochs, LeaderTerm, Rules};
+
+    const SALVAGED: Loss = Loss::Salvaged { former_start: None, gap: 15 };
+
+    /// Returns a follower with the offsets 10 to 30.
+    fn broken(loss: Loss) -> Partition {
+        let epochs = LeaderEpochs::new([(1, 10), (3, 20)]);
+        let partition = Partition::new(1, Rules::default(), (10, 30), 30, epochs, Default::default());
+        partition.after_restart(true, Some(loss))
+    }
+
+    fn elect(partition: &mut Partition, replicas: &[NodeId]) -> Effects {
+        let term = LeaderTerm {
+            leader_epoch: 4,
+            partition_epoch: 0,
+            replicas: replicas.to_vec(),
+            isr: vec![1],
+            newcomers: Vec::new(),
+            awaits_sync: false,
+            awaits_scrub: false,
+            withdrawn: Vec::new(),
+            recovering: true,
+            brokers: Brokers::default(),
+            rules: Rules::default(),
+        };
+        on(partition, Event::Lead(term))
     }
 
     fn on(partition: &mut Partition, event: Event) -> Effects {
@@ -138,28 +183,44 @@ mod tests {
     }
 
     #[test]
-    fn reports_only_records_before_a_hole() {
-        let partition = with_hole();
-        assert_eq!(
-            partition.position(),
-            Position { log_start: 0, log_end: 10, last_epoch: 1, has_hole: true, hole_epoch: -1 }
-        );
+    fn reports_no_records_when_the_log_is_salvaged() {
+        let partition = broken(SALVAGED);
         let report = partition.report().expect("there is no leader");
-        assert_eq!((report.end, report.epochs, report.is_broken), (10, vec![(1, 0)], true));
-        assert_eq!(partition.high_watermark(), 10);
+        assert_eq!((report.end, report.epochs), (0, Vec::new()));
+        assert_eq!(report.loss, Some(Loss::Closed { end: 30, missing: 0 }));
+        assert_eq!(partition.high_watermark(), 15);
     }
 
     #[test]
-    fn keeps_records_after_a_hole_until_a_leader_answers() {
-        let mut partition = with_hole();
-        assert_eq!(on(&mut partition, Event::Follow { leader: 2, leader_epoch: 5 }).truncate_to, None);
-        let diverged = Event::Diverged(EpochEnd { epoch: 1, end_offset: 15 });
-        assert_eq!(on(&mut partition, diverged).truncate_to, Some(10));
-        let deleted = Event::OutOfRange { leader_start: 15, leader_end: 40 };
-        assert_eq!(on(&mut partition, deleted).start_over_at, Some(15));
-        assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start: 0 }).truncate_to, Some(10));
-        assert!(on(&mut partition, Event::Truncated { end: 10, producers: Box::default() }).store_loss);
-        assert_eq!(partition.loss(), Some(Loss { synced: 30, hole: None }));
+    fn begins_its_epoch_at_the_gap_when_a_salvaged_log_leads() {
+        let mut leader = broken(SALVAGED);
+        let mut effects = elect(&mut leader, &[1, 2]);
+        assert_eq!((effects.restamp_from, leader.loss()), (Some(15), Some(SALVAGED)));
+        let mut failed = leader.clone();
+        failed.restamped(15, false, &mut Effects::default());
+        assert_eq!((failed.leads(), failed.loss()), (None, Some(SALVAGED)));
+        leader.restamped(15, true, &mut effects);
+        assert_eq!((leader.epochs().entries(), leader.loss()), (&[(1, 10), (4, 15)][..], None));
+        assert_eq!(elect(&mut broken(SALVAGED), &[1]).restamp_from, None, "no other replica can differ");
+    }
+
+    #[test]
+    fn refills_its_oldest_records_only_when_the_leader_has_them() {
+        for (log_start, start_over_at) in [(9, Some(0)), (10, None)] {
+            let mut partition = broken(Loss::Start { former_start: 0 });
+            assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start }).start_over_at, start_over_at);
+            assert_eq!(partition.must_refill(), start_over_at.is_some());
+        }
+    }
+
+    #[test]
+    fn keeps_its_files_until_a_leader_answers() {
+        let mut partition = broken(SALVAGED);
+        assert_eq!(on(&mut partition, Event::Follow { leader: 2, leader_epoch: 5 }).start_over_at, None);
+        assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start: 10 }).start_over_at, Some(0));
+        assert!(!partition.matches_leader(), "the disk may have no room");
+        assert!(on(&mut partition, Event::StartedOver { at: 0 }).store_loss);
+        assert_eq!(partition.loss(), Some(Loss::End));
     }
 
     #[test]
@@ -180,11 +241,10 @@ mod tests {
 
     #[test]
     fn forgets_loss_when_it_has_caught_up() {
-        let mut partition = with_hole();
-        on(&mut partition, Event::Truncated { end: 10, producers: Box::default() });
+        let mut partition = broken(Loss::End);
         let progress = |high_watermark| Event::LeaderProgress { high_watermark, log_start: 0 };
-        assert!(!on(&mut partition, progress(11)).store_loss);
-        assert!(on(&mut partition, progress(10)).store_loss);
-        assert_eq!(partition.report().map(|report| report.is_broken), Some(false));
+        assert!(!on(&mut partition, progress(31)).store_loss);
+        assert!(on(&mut partition, progress(30)).store_loss);
+        assert_eq!(partition.loss(), None);
     }
 }

@@ -29,7 +29,7 @@ impl Partition {
     ) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
         let end = self.leader()?.unmarked_end.min(self.log_end);
         let has_stopped = self.rules.mirror == Some(MirrorState::Stopping) || self.rules.switch.is_some();
-        if !has_stopped || self.leads_copy() || self.hole().is_some() {
+        if !has_stopped || self.leads_copy() || self.gap().is_some() {
             return None;
         }
         let markers = if end > 0 { self.markers_before(end, old_ids, most) } else { Vec::new() };
@@ -48,7 +48,7 @@ impl Partition {
         let copied = self.producers().iter().filter(|(_, known)| known_offset(known) < Some(end));
         let marker = |(id, known)| Some((id, marker_epoch(&known, (0..old_ids).contains(&id))?));
         let markers: Vec<_> = copied.filter_map(marker).take(most).collect();
-        // After a hole, this cluster's producers may have written. Their retries must stay duplicates.
+        // After a gap, this cluster's producers may have written. Their retries must stay duplicates.
         if old_ids <= 0 || self.has_producer_from(end) {
             markers
         } else if markers.is_empty() {
@@ -62,13 +62,14 @@ impl Partition {
     }
 
     /// Notes which producers need markers from a new leader. Call it before `begin_epoch`.
-    pub(super) fn plan_stop_markers(&mut self) {
+    pub(super) fn plan_stop_markers(&mut self, is_recovering: bool) {
+        let may_lack_tail = self.loss.is_some() || is_recovering;
         if self.rules.mirror == Some(MirrorState::Stopping) {
             // The switch may finish with the report of the previous leader, and never ask this one.
             self.set_unmarked_end(self.log_end);
         } else if let Some(switch) = self.rules.switch
-            && let Some(end) = self.end_of_copy(switch)
-            && self.lacks_stop_markers(end, switch)
+            && let Some(end) = self.end_of_copy(switch, may_lack_tail)
+            && self.lacks_stop_markers(end, switch, may_lack_tail)
         {
             self.set_unmarked_end(end);
         }
@@ -76,21 +77,18 @@ impl Partition {
 
     /// Returns the offset after the last copied batch. If the copy is deleted, it returns the log start, but
     /// only if the markers there may be lost. This cluster's producers before it then count as copied.
-    fn end_of_copy(&self, switch: FinishedSwitch) -> Option<Offset> {
+    fn end_of_copy(&self, switch: FinishedSwitch, may_lack_tail: bool) -> Option<Offset> {
         let epochs = self.epochs.entries();
         let copied = epochs.partition_point(|(epoch, _)| *epoch < switch.own_epoch);
         if copied > 0 {
             return Some(epochs.get(copied).map_or(self.log_end, |(_, start)| *start));
         }
-        let last_epoch = epochs.last().map_or(switch.own_epoch, |(epoch, _)| *epoch);
-        let may_lack_tail = self.loss.is_some() || self.holes.epoch() >= last_epoch;
-        let may_lack_start = self.hole().is_some_and(|hole| hole <= self.log_start);
+        let may_lack_start = self.lost_start().is_some() || self.gap() == Some(self.log_start);
         (may_lack_start || may_lack_tail && !self.has_producer_from(self.log_start)).then_some(self.log_start)
     }
 
     /// True if the log ends with the copy or within the markers, or if a copied producer has outlasted them.
-    fn lacks_stop_markers(&self, end: Offset, switch: FinishedSwitch) -> bool {
-        let may_lack_tail = self.loss.is_some() || self.holes.epoch() >= switch.own_epoch;
+    fn lacks_stop_markers(&self, end: Offset, switch: FinishedSwitch, may_lack_tail: bool) -> bool {
         let may_end_in_markers = may_lack_tail && !self.has_producer_from(end);
         let shows_loss = |(id, known): (ProducerId, ProducerState)| {
             let has_old_id = id < switch.old_ids;

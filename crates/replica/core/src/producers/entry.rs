@@ -212,7 +212,7 @@ impl ProducerState {
     }
 
     /// Returns the state with only those batches whose last offsets pass `is_kept`.
-    pub(super) fn with_batches(&self, is_kept: impl Fn(Offset) -> bool) -> Self {
+    fn with_batches(&self, is_kept: impl Fn(Offset) -> bool) -> Self {
         let mut state = Self { batches: Default::default(), held: 0, ..*self };
         let kept = self.batches().iter().filter(|batch| is_kept(batch.last_offset));
         kept.for_each(|batch| state.remember(*batch));

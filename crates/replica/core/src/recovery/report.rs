@@ -4,13 +4,12 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
+use super::Loss;
+
 /// Tag of the field in BrokerHeartbeat that carries the reports. Kafka's controllers ignore it.
 pub const REPORTS_TAG: i32 = 0x4f54;
 /// Version of the encoding.
 const VERSION: u8 = 2;
-
-/// Leader epochs with their first offsets, oldest first. At most [`LogReport::MAX_EPOCHS`].
-pub type Epochs = Vec<(LeaderEpoch, Offset)>;
 
 /// State of one replica's log while its partition has no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,10 +20,10 @@ pub struct LogReport {
     pub start: Offset,
     /// The log has all records from `start` up to this offset.
     pub end: Offset,
-    /// The last epochs that have records.
-    pub epochs: Epochs,
-    /// True if the replica lacks records that it had synced, and has not fetched them again yet.
-    pub is_broken: bool,
+    /// The last epochs that have records, each with its first offset. At most [`Self::MAX_EPOCHS`].
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The loss of a broken replica. A salvaged log is reported as closed, because it is no true prefix.
+    pub loss: Option<Loss>,
 }
 
 impl LogReport {
@@ -57,8 +56,12 @@ impl LogReport {
         out.put_i32(self.leader_epoch);
         out.put_i64(self.start);
         out.put_i64(self.end);
-        out.put_u8(self.is_broken.into());
-        encode_epochs(&self.epochs, out);
+        Loss::write(self.loss, out);
+        out.put_u8(u8::try_from(self.epochs.len()).expect("a report has few epochs"));
+        for (epoch, start) in &self.epochs {
+            out.put_i32(*epoch);
+            out.put_i64(*start);
+        }
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
@@ -66,25 +69,12 @@ impl LogReport {
             leader_epoch: bytes.try_get_i32().ok()?,
             start: bytes.try_get_i64().ok()?,
             end: bytes.try_get_i64().ok()?,
-            is_broken: bytes.try_get_u8().ok()? != 0,
-            epochs: decode_epochs(bytes)?,
+            loss: Loss::read(bytes)?,
+            epochs: (0..bytes.try_get_u8().ok()?)
+                .map(|_| Some((bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?)))
+                .collect::<Option<_>>()?,
         })
     }
-}
-
-/// Appends the encoding of `epochs`.
-pub fn encode_epochs(epochs: &Epochs, out: &mut Vec<u8>) {
-    out.put_u8(u8::try_from(epochs.len()).expect("a report has few epochs"));
-    for (epoch, start) in epochs {
-        out.put_i32(*epoch);
-        out.put_i64(*start);
-    }
-}
-
-/// Reads the encoding of [`encode_epochs`] from the front of `bytes`. `None` if it is cut off.
-pub fn decode_epochs(bytes: &mut &[u8]) -> Option<Epochs> {
-    let count = bytes.try_get_u8().ok()?;
-    (0..count).map(|_| Some((bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?))).collect()
 }
 
 /// Encodes the value of the field [`REPORTS_TAG`].
@@ -116,12 +106,12 @@ mod tests {
 
     fn report(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
         let start = epochs.first().map_or(end, |(_, first)| *first);
-        LogReport { leader_epoch: 9, start, end, epochs: epochs.to_vec(), is_broken: false }
+        LogReport { leader_epoch: 9, start, end, epochs: epochs.to_vec(), loss: None }
     }
 
     #[test]
     fn decodes_its_encoding_and_rejects_cut_bytes() {
-        let lost = LogReport { is_broken: true, ..report(&[], 0) };
+        let lost = LogReport { loss: Some(Loss::End), ..report(&[], 0) };
         for report in [report(&[(1, 0), (4, 7)], 12), lost] {
             let reports = vec![(TopicPartitionId { topic: TopicId::METADATA, partition: 3 }, report)];
             let bytes = encode_reports(&reports);

@@ -15,11 +15,11 @@ fn known(synced: Offset) -> Expected {
 }
 
 fn kept(keep: usize) -> Judgement {
-    Judgement { keep, loss: None }
+    Judgement { keep, ..Judgement::default() }
 }
 
-fn lost(keep: usize, synced: Offset, hole: Option<Offset>) -> Judgement {
-    Judgement { keep, loss: Some(Loss { synced, hole }) }
+fn closed(end: Offset, missing: Offset) -> Option<Loss> {
+    Some(Loss::Closed { end, missing })
 }
 
 #[test]
@@ -39,19 +39,35 @@ fn ends_log_when_unsynced_records_are_missing() {
 }
 
 #[test]
-fn reports_loss_when_synced_records_are_missing() {
-    assert_eq!(judge(&known(30), &[whole(0, 10), whole(10, 20)]), lost(2, 30, None));
-    assert_eq!(judge(&known(30), &[]), lost(0, 30, None));
-    assert_eq!(judge(&known(30), &[whole(0, 10), whole(20, 30)]), lost(2, 30, Some(10)));
-    assert_eq!(judge(&known(30), &[torn(0, 4), whole(10, 30)]), lost(2, 30, Some(4)));
-    assert_eq!(judge(&known(30), &[whole(10, 30)]), lost(1, 30, Some(0)));
-    let twice = [whole(0, 10), whole(20, 30), whole(40, 50)];
-    assert_eq!(judge(&known(30), &twice), lost(2, 30, Some(10)), "the second gap was not synced");
+fn closes_the_log_when_synced_records_are_missing() {
+    let loss = |segments: &[Segment]| judge(&known(30), segments).loss;
+    assert_eq!(loss(&[whole(0, 10), whole(10, 20)]), closed(20, 0));
+    assert_eq!(loss(&[whole(0, 10), whole(20, 30)]), closed(30, 10));
+    assert_eq!(loss(&[torn(0, 4), whole(10, 30)]), closed(30, 6));
+    assert_eq!(loss(&[torn(0, 0)]), closed(0, 0), "the file still has bytes");
+    assert_eq!(loss(&[whole(10, 20)]), closed(20, 0), "both ends are missing");
+    let twice = judge(&known(30), &[whole(0, 10), whole(20, 30), whole(40, 50)]);
+    assert_eq!((twice.keep, twice.gaps.len()), (2, 1), "the second gap was not synced");
 }
 
 #[test]
-fn drops_empty_segments_when_they_follow_a_hole() {
-    assert_eq!(judge(&known(30), &[whole(0, 10), whole(20, 20), whole(30, 30)]), lost(1, 30, None));
+fn opens_the_log_when_only_its_oldest_segments_are_gone() {
+    for rest in [whole(10, 30), whole(30, 30)] {
+        let judgement = judge(&known(30), &[rest]);
+        assert_eq!((judgement.keep, judgement.loss), (1, Some(Loss::Start { former_start: 0 })));
+    }
+}
+
+#[test]
+fn opens_an_empty_log_when_no_record_is_left() {
+    assert_eq!(judge(&known(30), &[]).loss, Some(Loss::End));
+    assert_eq!(judge(&known(30), &[whole(0, 0), whole(30, 30)]).loss, Some(Loss::End));
+}
+
+#[test]
+fn drops_empty_segments_when_they_follow_a_gap() {
+    let judgement = judge(&known(30), &[whole(0, 10), whole(20, 20), whole(30, 30)]);
+    assert_eq!(judgement, Judgement { lost_end: Some(10..30), loss: closed(10, 0), ..kept(1) });
 }
 
 #[test]
@@ -66,29 +82,14 @@ fn removes_no_records_for_a_gap_without_checkpoint() {
     let segments = [whole(0, 10), whole(20, 30)];
     let normal = |up_to| Expected { gaps: Gaps::NormalUpTo(up_to), ..known(0) };
     assert_eq!(judge(&normal(20), &segments), kept(2));
-    assert_eq!(judge(&normal(19), &segments), lost(2, 10, Some(10)));
+    assert_eq!(judge(&normal(19), &segments).loss, closed(30, 10));
     let synced = Expected { synced: 30, ..normal(30) };
-    assert_eq!(judge(&synced, &[torn(0, 4), whole(20, 30)]), lost(2, 30, Some(4)));
+    assert_eq!(judge(&synced, &[torn(0, 4), whole(20, 30)]).loss, closed(30, 16));
 }
 
 #[test]
-fn merges_losses_of_two_starts() {
-    let loss = |synced, hole| Some(Loss { synced, hole });
-    assert_eq!(Loss::merge(None, None, 9), None);
-    assert_eq!(Loss::merge(loss(30, Some(10)), loss(25, Some(20)), 25), loss(30, Some(10)));
-    assert_eq!(Loss::merge(loss(30, Some(10)), None, 10), loss(30, None));
-}
-
-#[test]
-fn claims_no_more_records_when_a_hole_is_found_again() {
-    let segments = [whole(0, 10), whole(20, 30)];
-    let first = judge(&Expected { gaps: Gaps::NormalUpTo(0), ..known(0) }, &segments).loss;
-    let second = judge(&known(30), &segments).loss;
-    assert_eq!(Loss::merge(first, second, 30), Some(Loss { synced: 10, hole: Some(10) }));
-}
-
-#[test]
-fn lists_all_holes_when_several_files_are_lost() {
-    let segments = [whole(5, 10), torn(10, 14), whole(20, 30), whole(40, 50)];
-    assert_eq!(holes(&known(50), &segments), [0..5, 14..20, 30..40]);
+fn lists_all_missing_offsets_when_several_files_are_lost() {
+    let judgement = judge(&known(60), &[whole(5, 10), torn(10, 14), whole(20, 30), whole(40, 50)]);
+    assert_eq!(Vec::from_iter(judgement.missing().cloned()), [0..5, 14..20, 30..40, 50..60]);
+    assert_eq!(judgement.salvaged(None, 50), Loss::Salvaged { former_start: Some(0), gap: 14 });
 }

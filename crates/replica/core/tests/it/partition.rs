@@ -108,7 +108,8 @@ fn show(effects: &Effects) -> String {
         store_loss,
         propose_isr,
         moved,
-        store_holes: _,
+        keeps_files: _,
+        restamp_from: _,
         resigned,
     } = effects;
     if let Some(to) = truncate_to {

@@ -8,29 +8,24 @@ use ottla_codec::messages::{
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_replica_core::{EpochEnd, HOLES_TAG, Holes, fetcher::SessionRequest};
+use ottla_replica_core::{EpochEnd, fetcher::SessionRequest};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::registry::Registry;
 
-/// Writes a Fetch as Kafka 4.4's followers send it, but with the holes of new followers.
+/// Writes a Fetch as Kafka 4.4's followers send it.
 pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionRequest) -> FetchRequest {
     let config = registry.config();
     let limits = &config.replica_fetch;
-    let names_holes = request.partitions.iter().any(|(_, fetch)| fetch.may_have_other_holes());
     let mut topics: Vec<FetchTopic> = Vec::new();
     for ((key, fetch), max_bytes) in request.partitions.iter().zip(&request.partition_max_bytes) {
-        let mut partition = FetchPartition::default()
+        let partition = FetchPartition::default()
             .with_partition(key.partition)
             .with_current_leader_epoch(fetch.leader_epoch)
             .with_fetch_offset(fetch.offset)
             .with_last_fetched_epoch(fetch.last_epoch)
             .with_log_start_offset(fetch.log_start)
             .with_partition_max_bytes(i32::try_from(*max_bytes).unwrap_or(i32::MAX));
-        if names_holes && fetch.hole_epoch != Holes::NO_EPOCH {
-            let epoch = Bytes::copy_from_slice(&fetch.hole_epoch.to_be_bytes());
-            partition.unknown_tagged_fields.insert(HOLES_TAG, epoch);
-        }
         match topics.last_mut() {
             Some(topic) if topic.topic_id == key.topic.0 => topic.partitions.push(partition),
             _ => {
@@ -49,7 +44,7 @@ pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionReq
     }
     let state =
         ReplicaState::default().with_replica_id(BrokerId(registry.node)).with_replica_epoch(broker_epoch);
-    let mut fetch = FetchRequest::default()
+    FetchRequest::default()
         .with_replica_state(state)
         .with_max_wait_ms(if request.is_ahead { 0 } else { limits.wait_max_ms })
         .with_min_bytes(limits.min_bytes)
@@ -57,11 +52,7 @@ pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionReq
         .with_session_id(request.session_id)
         .with_session_epoch(request.session_epoch)
         .with_topics(topics)
-        .with_forgotten_topics_data(forgotten);
-    if names_holes {
-        fetch.unknown_tagged_fields.insert(HOLES_TAG, Bytes::new());
-    }
-    fetch
+        .with_forgotten_topics_data(forgotten)
 }
 
 /// One partition of a Fetch response.
@@ -72,7 +63,6 @@ pub(super) struct FetchedPartition {
     pub(super) high_watermark: Offset,
     pub(super) log_start: Offset,
     pub(super) diverging: Option<EpochEnd>,
-    pub(super) holes: Option<Holes>,
     pub(super) records: Bytes,
 }
 
@@ -100,7 +90,6 @@ pub(super) fn fetched_partitions(response: FetchResponse) -> impl Iterator<Item 
                 log_start: partition.log_start_offset,
                 diverging: (end.epoch >= 0)
                     .then_some(EpochEnd { epoch: end.epoch, end_offset: end.end_offset }),
-                holes: partition.unknown_tagged_fields.get(&HOLES_TAG).and_then(|it| Holes::decode(it)),
                 records: partition.records.unwrap_or_default(),
             }
         })

@@ -263,7 +263,7 @@ impl FetcherDriver {
         let mut diverged = Vec::new();
         for fetched in message::fetched_partitions(response) {
             let Some(append) = self.accept(&registry, fetched, &held, now) else { continue };
-            if append.fetched.diverging.is_some() || append.fetched.holes.is_some() {
+            if append.fetched.diverging.is_some() {
                 diverged.push(append);
                 continue;
             }
@@ -353,15 +353,7 @@ impl FetcherDriver {
         }
         let wanted = diverged.iter().filter_map(|Append { replica, sent, fetched, .. }| {
             let leader = LeaderRef { node: self.leader, epoch: sent.leader_epoch };
-            let event = match fetched.holes.clone() {
-                Some(holes) => Event::HolesDiffer {
-                    is_eligible: replica.peek(|owned| owned.is_eligible),
-                    holes,
-                    log_start: fetched.log_start,
-                },
-                None => Event::Diverged(fetched.diverging?),
-            };
-            Some(Correction { replica, leader, event })
+            Some(Correction { replica, leader, event: Event::Diverged(fetched.diverging?) })
         });
         let results = corrections::apply(turn, wanted.collect())?;
         for (Append { replica, sent, fetched, .. }, result) in diverged.iter().zip(results) {

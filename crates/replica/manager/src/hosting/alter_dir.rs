@@ -43,7 +43,8 @@ impl Hosting {
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             });
         };
-        if replica.is_offline() || replica.is_stuck() {
+        // A move would copy only the empty log that stands in for a closed one.
+        if replica.is_offline() || replica.is_stuck() || replica.peek(|owned| owned.partition.must_refill()) {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match replica.with(|owned| owned.future.clone()) {

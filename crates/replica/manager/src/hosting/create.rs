@@ -1,13 +1,13 @@
 //! Creates replicas, with the logs that the start has found or with new logs.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::TopicConfig;
 use ottla_metadata::{Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
 use ottla_replica_core::{LeaderEpochs, Partition, hosting::FoundCopy, recovery::Loss};
 use ottla_storage::Log;
-use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use super::Hosting;
@@ -17,6 +17,7 @@ use crate::{
     future::{self, FutureLog},
     load::{self, Found},
     parts::Parts,
+    replica::Withdrawal,
     settings::log_config,
 };
 
@@ -52,7 +53,8 @@ impl Hosting {
         log.update_config(log_config(settings, number));
         let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
         dir.fail_on_error(log.set_loss(loss));
-        self.losses.add(loss.is_some().into());
+        // A log that an election has just salvaged is counted already.
+        self.losses.add(loss.is_some_and(|loss| self.first || loss == Loss::End).into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
@@ -63,11 +65,14 @@ impl Hosting {
             producers,
         )
         .with_remote_start(log.remote_start())
-        .with_holes(log.holes().inspect_err(|fault| dir.fail(fault)).unwrap_or_default())
         .after_restart(self.first && !dir.storage.was_clean(), loss);
         let settings = Arc::clone(settings);
         let clock = Arc::clone(&registry.clock);
         let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
+        if loss.is_some_and(|loss| loss.must_withdraw(assigned.replicas.len())) {
+            replica.withdrawals.store(Withdrawal::Loss as u8, Ordering::Release);
+        }
+        self.changes.broken.extend(loss.map(|_| Arc::clone(&replica)));
         replica.store_aborted();
         if replica.syncs_at_once() || assigned.newcomers().any(|node| node == registry.node) {
             // The last process may have been killed between a write and its sync.
@@ -80,27 +85,49 @@ impl Hosting {
         Some(replica)
     }
 
+    /// Salvages a closed log that is elected, and retires its replica. Returns false if the replica stays.
+    ///
+    /// The replica has withdrawn, so only an unclean election can have chosen it. That is the operator's
+    /// consent.
+    pub(super) fn salvage_if_elected(&mut self, replica: &Replica, assigned: &Assigned) -> bool {
+        let node = self.parts.registry.node;
+        let is_elected = assigned.leader == node && assigned.directory_of(node) == Some(directory::WITHDRAWN);
+        if !is_elected || replica.is_stuck() || replica.is_offline() {
+            return false;
+        }
+        let dir = Arc::clone(&replica.place().dir);
+        let salvaged = replica.with(|owned| match owned.log.as_ref().filter(|log| log.is_closed()) {
+            Some(closed) => dir.activity.run_long(|| load::salvage(closed, &dir)),
+            None => Ok(None),
+        });
+        let salvaged =
+            salvaged.inspect_err(|fault| tracing::error!("{} stays closed: {fault}", replica.name));
+        let Ok(Some(found)) = salvaged else { return false };
+        replica.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.logs.found.insert(replica.name.clone(), (dir, found));
+        true
+    }
+
     /// Returns the loss of a replica's log. An empty log has one if it replaces a log that is gone.
     fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<Loss> {
-        let missing = self.logs.missing.remove(name).and_then(|(dir, missing)| {
+        let was_missing = self.logs.missing.remove(name).is_some_and(|(dir, missing)| {
             dir.fail_on_error(dir.storage.forget_missing(name));
             let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
-            (is_meant && log.log_end() < missing.synced).then_some(missing.synced)
+            is_meant && log.log_end() < missing.synced
         });
         let is_known = |id| self.parts.dirs.opened().iter().any(|dir| dir.id().is_none_or(|own| own == id));
         let has_dir =
             [directory::UNASSIGNED, directory::MIGRATING].contains(&assigned_dir) || is_known(assigned_dir);
-        let (synced, what) = match missing {
-            Some(synced) => (synced, "its directory is gone, or was moved only in part"),
-            None if !has_dir && log.log_end() == 0 && log.loss().is_none() => {
-                (Offset::MAX, "its log was damaged, or in a log dir that is gone")
-            }
-            None => return log.loss(),
+        let what = match log.loss() {
+            Some(loss) => return Some(loss),
+            None if was_missing => "its directory is gone, or was moved only in part",
+            None if !has_dir && log.log_end() == 0 => "its log was damaged, or in a log dir that is gone",
+            None => return None,
         };
         tracing::error!(
             "{name} has lost records: {what}. The replica fetches the records from another one if it can"
         );
-        Some(Loss { synced, hole: log.loss().and_then(|loss| loss.hole) })
+        Some(Loss::End)
     }
 
     fn create_log(

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use ottla_records::{Batch, BatchBuilder, Stamped};
 use ottla_replica_core::{
     BatchInfo, Doubt, Effects, Event, HeldLog, Marker, ProducerTable, RemoteHead, TransactionEnd,
-    recovery::{LostMarkers, Outcomes, Substitutes},
+    recovery::{self, LostMarkers, Outcomes, Substitutes},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -90,6 +90,7 @@ impl Held {
                 return None;
             }
             let log = owned.log.as_mut()?;
+            self.replica.on_disk(|| log.set_loss(owned.partition.loss_after(head)))?;
             self.replica.on_disk(|| log.prepend(filler).and_then(|()| log.attach_head(head)))?;
             let producers = self.replica.replay(log, &mut owned.lacks_producers);
             owned.partition.head_attached(head, producers, effects);
@@ -148,18 +149,9 @@ pub fn filler(head: &RemoteHead, end: Offset, time: Millis) -> Option<Vec<Stampe
     }
     let (epoch, _) = head.epochs.latest()?;
     let lost = LostMarkers::new(&head.producers, Some(head.local_start..end));
-    let Substitutes { by_hole, undecided } = lost.decide(&Outcomes::default());
-    let markers = by_hole.concat();
-    let free = markers.first().map_or(end, |first| first.batch.base_offset) - head.local_start;
-    let mut batches = Vec::new();
-    if free > 0 {
-        let empty = BatchBuilder::new(0).last_offset(free - 1).build();
-        batches.push(Batch::parse(&empty, 0).ok()?.stamp(head.local_start, epoch));
-    }
-    for mut marker in markers {
-        // The snapshot of a copy may lack the producer's batches, and so their time.
-        marker.batch.max_timestamp = time;
-        batches.push(marker.stamped(epoch));
-    }
-    undecided.is_empty().then_some(batches)
+    let Substitutes { by_gap, undecided } = lost.decide(&Outcomes::default());
+    let mut markers = by_gap.concat();
+    // The snapshot of a copy may lack the producer's batches, and so their time.
+    markers.iter_mut().for_each(|marker| marker.batch.max_timestamp = time);
+    undecided.is_empty().then(|| recovery::filler(&(head.local_start..end), &markers, epoch))
 }

@@ -11,7 +11,7 @@ use ottla_storage::Log;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 
 use super::{Owned, Replica, waiting::Wakeup};
-use crate::{future::FutureLog, holes, load};
+use crate::{future::FutureLog, load};
 
 impl Replica {
     /// Applies an event. True if the leader proposes another in-sync set.
@@ -41,7 +41,7 @@ impl Replica {
     fn apply(&self, owned: &mut Owned, event: Event) -> (Wakeup, bool) {
         let mut effects = Effects::default();
         if matches!(event, Event::Lead(_)) && owned.partition.loss().is_some() {
-            // Records after a hole may be committed only once the end of the loss is stored.
+            // Records may be committed only once the end of the loss is stored.
             owned.partition.await_store();
         }
         owned.partition.on(self.clock.ticks(), event, &mut effects);
@@ -107,7 +107,7 @@ impl Replica {
             log,
             future,
             lacks_producers: &mut owned.lacks_producers,
-            must_start_over: &mut owned.must_start_over,
+            lacks_room: &mut owned.lacks_room,
             is_stored: true,
         };
         owned.partition.perform(&mut log, effects);
@@ -168,42 +168,63 @@ struct DiskLog<'a> {
     log: &'a mut Log,
     future: Option<&'a FutureLog>,
     lacks_producers: &'a mut bool,
-    must_start_over: &'a mut bool,
-    /// False if the store has refused a loss or holes.
+    lacks_room: &'a mut bool,
+    /// False if the store has refused a loss.
     is_stored: bool,
 }
 
-impl DiskLog<'_> {
-    /// Keeps the segments that a follower gives up only because of its loss: those after a hole, or all.
-    /// A held replica has compared its log with the bucket instead.
-    fn keep_segments(&self, partition: &Partition, all: bool) -> Option<()> {
-        let after = if all { Some(Offset::MIN) } else { partition.loss().and_then(|loss| loss.hole) };
-        if let Some(after) = after
-            && partition.held_in().is_none()
-        {
-            let dir = &self.replica.place().dir;
-            // This may copy a whole segment.
-            let kept = dir.activity.run_long(|| dir.kept.add(self.replica, partition, self.log, after));
-            kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
-            dir.threads.scrub.alarm.ring();
-        }
-        Some(())
-    }
-}
-
 impl ReplicaLog for DiskLog<'_> {
+    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+        let name = &self.replica.name;
+        let dir = &self.replica.place().dir;
+        match dir.activity.run_long(|| self.log.set_aside()) {
+            Ok(stray) => {
+                if let Some(path) = stray {
+                    tracing::info!("{name} keeps its old log in {} until it is refilled", path.display());
+                    dir.old_log_added();
+                }
+                *self.lacks_room = false;
+                return Some(());
+            }
+            Err(fault) if !fault.is_disk_full() => self.replica.fail(&fault),
+            Err(_) if std::mem::replace(self.lacks_room, true) => {}
+            Err(fault) => tracing::error!(
+                "{name} cannot be refilled beside its old log: {fault}. Free disk space. If the other replicas are \
+                 healthy, you can also stop the broker and remove {}",
+                self.log.reader().path().display()
+            ),
+        }
+        None
+    }
+
+    fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()> {
+        let name = &self.replica.name;
+        let done = self.replica.place().dir.activity.run_long(|| self.log.restamp(from, epoch));
+        let remedy = "Remove the cause, restart the broker, and repeat the election";
+        done.inspect_err(|error| {
+            tracing::error!("{name} cannot lead with its salvaged log: {error}. {remedy}")
+        })
+        .ok()
+    }
+
     fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable> {
-        self.keep_segments(partition, false)?;
         let name = &self.replica.name;
         let before = partition.log_end();
         let high_watermark = partition.high_watermark();
-        let has_hole = partition.loss().is_some_and(|loss| loss.hole.is_some());
-        let why = if has_hole { "later records follow a hole" } else { "the leader's history differs" };
-        // The histories may differ only in an epoch without records.
-        if end < before {
-            tracing::info!("{name}: truncated from {before} to {end}: {why}");
+        if partition.gap().is_some() && end < before {
+            // Only a mirror cuts a salvaged log, and its source may have deleted these records.
+            let dir = &self.replica.place().dir;
+            let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
+            let path = kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
+            tracing::warn!(
+                "{name} ends at its gap at offset {end}. {} keeps the later records",
+                path.display()
+            );
+        } else if end < before {
+            // The histories may differ only in an epoch without records.
+            tracing::info!("{name}: truncated from {before} to {end}: the leader's history differs");
         }
-        if end < high_watermark && !has_hole {
+        if end < high_watermark {
             tracing::warn!("{name}: truncated below the high watermark {high_watermark}");
         }
         let truncated = self.replica.on_disk(|| self.log.truncate_to(end));
@@ -215,17 +236,14 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
-        self.keep_segments(partition, *self.must_start_over)?;
         tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
         self.future.iter().for_each(|future| future.truncate_to(0));
-        self.replica.on_disk(|| self.log.set_loss(partition.loss()))?;
-        self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))?;
-        *self.must_start_over = false;
-        Some(())
+        // A crash must not leave an empty log without its loss.
+        self.replica.on_disk(|| self.log.set_loss(self.log.loss().or(partition.loss())))?;
+        self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
     }
 
-    fn start_from(&mut self, partition: &Partition, head: &RemoteHead) -> Option<()> {
-        self.keep_segments(partition, false)?;
+    fn start_from(&mut self, _: &Partition, head: &RemoteHead) -> Option<()> {
         let at = head.local_start;
         tracing::info!(
             "{}: continues at offset {at}, after the records in remote storage",
@@ -249,18 +267,15 @@ impl ReplicaLog for DiskLog<'_> {
         self.replica.on_disk(|| self.log.advance_log_start(to, &producers))
     }
 
-    fn store_holes(&mut self, partition: &Partition) {
-        self.is_stored &= self.replica.on_disk(|| holes::store(self.log, partition)).is_some();
-    }
-
     fn store_loss(&mut self, partition: &Partition) {
-        *self.must_start_over &= partition.loss().is_some();
-        self.store_holes(partition);
+        self.is_stored &= self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
+        self.replica.place().dir.loss_changed(self.replica.id());
         let name = &self.replica.name;
         match (partition.loss(), partition.role()) {
             (Some(_), _) => {}
             (None, Role::Leader(_)) => tracing::warn!(
-                "{name} leads without its lost records, because no available replica has more. Its log ends at offset {}",
+                "{name} leads without its lost records. Its log starts at offset {}, and ends at offset {}",
+                partition.log_start(),
                 partition.log_end()
             ),
             (None, Role::Follower { .. }) => tracing::info!("{name} has fetched its lost records"),

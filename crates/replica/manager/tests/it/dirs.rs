@@ -1,5 +1,6 @@
 //! Several log dirs: moves between them, failures, and reports to the controller.
 
+mod closed;
 mod compacted;
 mod many;
 

@@ -1,11 +1,13 @@
 //! Replication between brokers: acknowledged records are never lost, and logs are equal byte for byte.
 
 use std::{
+    fs,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
+use ottla_metadata::directory;
 use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager, Ticket};
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
@@ -457,4 +459,41 @@ async fn deletion_waits_for_followers_on_active_brokers() {
     cluster.lead(0, 2);
     let refused = delete(&leader, &cluster.replica(1, 0), 6).map(drop);
     assert_eq!(refused, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn withdraws_a_closed_follower_until_it_is_refilled() {
+    let cluster = Cluster::start_with_dirs(2, LONG_LAG_MS);
+    let dir = || cluster.partition(0).directory_of(2);
+    let count = |ending: &str| {
+        let entries = fs::read_dir(cluster.path(2)).expect("lists").flatten();
+        entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(ending)).count()
+    };
+    for sequence in 0..5 {
+        acknowledged(&cluster, 1, 0, sequence).await.expect("acknowledged");
+    }
+    cluster.in_step(0).await;
+    cluster.cut(2, 1, true);
+    cluster.broker(2).expect("it runs").close(-1).expect("closes");
+    cluster.kill(2).await;
+    let segment = cluster.path(2).join("a-0/00000000000000000000.log");
+    let mut bytes = fs::read(&segment).expect("reads");
+    bytes.pop();
+    fs::write(&segment, &bytes).expect("writes");
+
+    cluster.boot(2);
+    cluster.until("withdrawn", || dir() == Some(directory::WITHDRAWN)).await;
+    assert_eq!(fs::read(&segment).expect("reads"), bytes, "no leader has answered");
+    assert_eq!(count("-stray"), 0);
+
+    *cluster.dirs_error.lock() = Some(ErrorCode::NOT_CONTROLLER);
+    cluster.cut(2, 1, false);
+    cluster.until("refilled", || cluster.replica(2, 0).view().log_end == 5).await;
+    assert_eq!(cluster.partition(0).isr, [1]);
+    assert_eq!(count("-stray"), 1, "the old log stays until the replica is in sync");
+
+    *cluster.dirs_error.lock() = None;
+    cluster.in_step(0).await;
+    assert_eq!(dir(), Some(cluster::dir_id(2)));
+    cluster.until("the old log is deleted", || count("-stray") + count("-delete") == 0).await;
 }

@@ -1,6 +1,6 @@
 //! Runs cursors against a model of the source's log.
 
-use ottla_records::{BatchBuilder, Producer};
+use ottla_records::BatchBuilder;
 use ottla_replica_core::LeaderEpochs;
 use proptest::prelude::*;
 
@@ -19,10 +19,7 @@ const TERMS: Terms = Terms {
 #[derive(Clone, Debug, Default)]
 struct Log {
     start: Offset,
-    /// Earlier batches are only in the bucket.
-    local_start: Offset,
     batches: Vec<Batch>,
-    holes: Holes,
 }
 
 impl Log {
@@ -60,29 +57,12 @@ impl Log {
 
     /// Aligns with the source at the time 1000, and applies one response.
     fn copy(&mut self, source: &Self, terms: Terms) -> Result<(), Problem> {
-        let local = CopiedLog {
-            start: self.start,
-            end: self.end(),
-            epochs: self.epochs(),
-            holes: self.holes.clone(),
-            ..CopiedLog::default()
-        };
+        let local =
+            CopiedLog { start: self.start, end: self.end(), epochs: self.epochs(), ..CopiedLog::default() };
         let epoch_end = source.epochs().end_of(local.last_epoch(), source.end());
         let theirs = SourceLog { start: source.start, end: source.end(), epoch_end };
-        let batch_at =
-            |at| Ok(if at < self.local_start { None } else { self.since(at).next().map(|it| it.header) });
-        let mut gaps = GapSearch::new(&terms, &local);
-        while let Some(offset) = gaps.next_offset() {
-            // A failed read must not count as a gap.
-            assert!(gaps.read([Err(Problem::Unchecked)].into_iter()).is_err());
-            gaps.read(self.since(offset.max(self.start).max(self.local_start)).map(|it| Ok(it.header)))?;
-        }
-        let mut cursor = Cursor::align(terms, &local, &gaps, &theirs, &batch_at)?;
-        while !cursor.gaps.is_empty() {
-            let records = source.bytes(cursor.fetch_offset());
-            let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
-            accepted.problem.map_or(Ok(()), Err)?;
-        }
+        let batch_at = |at| Ok(self.since(at).next().map(|it| it.header));
+        let mut cursor = Cursor::align(terms, &local, &theirs, &batch_at)?;
         let records = source.bytes(cursor.fetch_offset());
         let accepted = cursor.accept(&records, source.end(), &mut Progress::default(), Millis(1000));
         if let Some(start) = accepted.start {
@@ -114,100 +94,6 @@ fn keeps_the_copy_when_the_source_has_expired_ahead() {
         assert_eq!((copy.copy(&source, terms), copy.start, copy.end()), (Ok(()), start, 6));
         let later = Log { start: 8, ..Log::of(&[0; 5]) };
         assert_eq!(copy.copy(&later, terms), Err(Problem::Expired { end: 6, start: 8 }));
-    }
-}
-
-#[test]
-fn reports_a_hole_when_it_is_only_in_the_bucket() {
-    let started = Terms { start_epoch: Some(9), ..TERMS };
-    let whole = Log::of(&[0, 0, 0, 0]);
-    let mut copy = Log { local_start: 6, ..whole.clone() };
-    copy.batches.remove(1);
-    copy.holes.add(1, 2);
-    assert_eq!(copy.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 8, epoch: 0 }));
-    assert!(copy.copy(&copy.clone(), started).is_err(), "the bucket may hide a second hole");
-    assert_eq!(copy.copy(&Log { start: 6, ..whole }, started), Ok(()));
-}
-
-#[test]
-fn reports_the_last_hole_when_the_source_shares_the_others() {
-    let started = Terms { start_epoch: Some(9), ..TERMS };
-    // The search gives up after 100 gaps.
-    for (shared_holes, fork) in [(1, 6), (150, 402)] {
-        let mut source = Log::of(&[0; 400]);
-        (1..=shared_holes).for_each(|index| drop(source.batches.remove(index)));
-        let mut own = source.clone();
-        own.batches.remove(shared_holes + 1);
-        own.holes.add(1, 2);
-        assert_eq!(own.copy(&source, started), Err(Problem::Hole { fork, end: 800, epoch: 0 }));
-    }
-}
-
-#[test]
-fn reports_a_hole_when_substitutes_have_filled_it() {
-    let started = Terms { start_epoch: Some(9), ..TERMS };
-    let whole = Log::of(&[0; 3]);
-    let substitute = |offset| {
-        let builder = BatchBuilder::new(offset).leader_epoch(0).transactional(true).control(true);
-        let mut builder = builder.producer(Producer { id: offset, epoch: 0, base_sequence: 1 });
-        builder.append(1000, Some(&[0; 4]), Some(&[0; 6]), &[]);
-        Batch::parse(&builder.build(), 0).expect("whole")
-    };
-    let mut own = whole.clone();
-    own.batches.splice(1..2, [2, 3].map(substitute));
-    own.holes.add(1, 2);
-    assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 6, epoch: 0 }));
-    assert_eq!(own.copy(&own.clone(), started), Ok(()));
-    own.batches.pop();
-    assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork: 2, end: 4, epoch: 0 }));
-    assert_eq!(own.copy(&whole, Terms { consent: Some(Consent::Skip(4)), ..started }), Ok(()));
-}
-
-#[test]
-fn reports_no_hole_when_an_election_only_lost_the_tail() {
-    let source = Log::of(&[0, 3, 3, 3]);
-    let mut own = Log { local_start: 6, ..source.clone() };
-    own.holes.add(3, 2);
-    assert_eq!(own.copy(&source, Terms { start_epoch: Some(9), ..TERMS }), Ok(()));
-}
-
-#[test]
-fn reports_a_hole_when_the_source_starts_within_it() {
-    let mut own = Log { start: 6, ..Log::of(&[0; 5]) };
-    own.holes.add(1, 2);
-    let source = Log { start: 4, ..Log::of(&[0; 5]) };
-    let started = Terms { start_epoch: Some(9), ..TERMS };
-    let problem = own.copy(&source, started).expect_err("a hole");
-    assert_eq!(problem, Problem::Hole { fork: 2, end: 10, epoch: 0 });
-    assert_eq!(own.copy(&source, Terms { consent: problem.consent_to_skip(), ..started }), Ok(()));
-}
-
-#[test]
-fn compares_the_logs_first_when_one_has_a_hole() {
-    let started = Terms { start_epoch: Some(9), ..TERMS };
-    let mut own = Log::of(&[0; 4]);
-    own.batches.remove(1);
-    own.holes.add(1, 2);
-    let forked = Log::of(&[0, 0, 0, 20]);
-    assert_eq!(own.copy(&forked, started), Err(Problem::Diverged { fork: 6, end: 8, epoch: 0 }));
-    let mut unrelated = Log::of(&[0; 3]);
-    unrelated.write(0, 7);
-    assert_eq!(own.copy(&unrelated, started), Err(Problem::Differs(8)));
-}
-
-#[test]
-fn reports_an_old_hole_only_when_the_source_fills_it() {
-    let started = Terms { start_epoch: Some(9), ..TERMS };
-    let whole = Log::of(&[0, 0, 0, 20]);
-    for (lost, fork, start) in [(0, 0, 2), (1, 2, 0)] {
-        let mut own = Log { start, ..Log::of(&[0, 0, 0]) };
-        own.holes.add(5, fork);
-        assert_eq!(Log { start: 0, ..own.clone() }.copy(&whole, started), Ok(()), "the hole is filled");
-        own.batches.remove(lost);
-        assert_eq!(own.copy(&whole, started), Err(Problem::Hole { fork, end: 6, epoch: 0 }));
-        let mut same = own.clone();
-        same.write(20, 0);
-        assert_eq!((own.copy(&same, started), own.end()), (Ok(()), 8));
     }
 }
 

@@ -1,46 +1,26 @@
 //! Gives partitions a new cursor, and handles the problems that end one.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range};
 
 use ottla_client::{Error, Spec, To, topic_name};
 use ottla_codec::messages::{
     OffsetForLeaderEpochRequest,
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_mirror_core::{Change, Cursor, GapSearch, Problem, SourceLog};
-use ottla_records::BatchHeader;
+use ottla_mirror_core::{Change, Cursor, Problem, SourceLog};
 use ottla_replica_core::{CopiedLog, EpochEnd};
-use ottla_replica_manager::{CopyError, LogEnd, Replica};
+use ottla_replica_manager::{CopyError, LogEnd};
 use ottla_service::block_in_place;
-use ottla_types::{ErrorCode, Offset, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, TopicPartition, TopicPartitionId};
 use tracing::warn;
 
-use super::{Entry, Fetcher, Job, position};
+use super::{Fetcher, Job, position};
 use crate::requests::MAX_PARTITIONS;
 
 /// Milliseconds by which a comparison may come early, so that it shares the requests of others.
 const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
-
-/// Returns the headers of the local batches from an offset on.
-fn headers(replica: &Arc<Replica>, from: Offset) -> impl Iterator<Item = Result<BatchHeader, Problem>> {
-    let unreadable = |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
-    replica.batches(from).map(move |batch| Ok(batch.map_err(unreadable)?.header))
-}
-
-impl Entry {
-    /// Reads the next part of the log that may have holes. Returns the log's state once the search is over.
-    fn search_gaps(&mut self) -> Result<Option<CopiedLog>, Problem> {
-        let replica = &self.job.led.replica;
-        let local = replica.copied_log().ok_or_else(|| Problem::Waiting(CopyError::Disk.to_string()))?;
-        let gaps = self.gaps.get_or_insert_with(|| GapSearch::new(&self.job.terms, &local));
-        if let Some(offset) = gaps.next_offset() {
-            block_in_place(|| gaps.read(headers(replica, offset.max(replica.view().local_start))))?;
-        }
-        Ok(gaps.next_offset().is_none().then_some(local))
-    }
-}
 
 impl Fetcher {
     /// Compares the partitions whose pause is over. True if there were any.
@@ -50,11 +30,10 @@ impl Fetcher {
         keys.sort_unstable();
         let mut due = Vec::new();
         for key in keys {
-            let Some(entry) = self.entries.get_mut(&key) else { continue };
-            match entry.search_gaps() {
-                Ok(Some(local)) => due.push((entry.job.clone(), local)),
-                Ok(None) => drop(self.unaligned.insert(key, self.now())),
-                Err(problem) => self.fail(key, problem),
+            let Some(entry) = self.entries.get(&key) else { continue };
+            match entry.job.led.replica.copied_log() {
+                Some(local) => due.push((entry.job.clone(), local)),
+                None => self.fail(key, Problem::Waiting(CopyError::Disk.to_string())),
             }
         }
         if due.is_empty() {
@@ -78,13 +57,14 @@ impl Fetcher {
             if offset < replica.view().local_start {
                 Ok(None)
             } else {
-                headers(replica, offset).next().transpose()
+                let batch = replica.batches(offset).next().transpose();
+                let unreadable =
+                    |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
+                Ok(batch.map_err(unreadable)?.map(|batch| batch.header))
             }
         };
-        let Some(Entry { gaps: Some(gaps), cursor, .. }) = self.entries.get_mut(&replica.id()) else {
-            return Err(Problem::Unchecked);
-        };
-        let cursor = cursor.insert(Cursor::align(job.terms, local, gaps, source, &batch_at)?);
+        let entry = self.entries.get_mut(&replica.id()).ok_or(Problem::Unchecked)?;
+        let cursor = entry.cursor.insert(Cursor::align(job.terms, local, source, &batch_at)?);
         self.core.assign(replica.id(), job.source_epoch, position(cursor));
         Ok(())
     }

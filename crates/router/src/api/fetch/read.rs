@@ -122,9 +122,7 @@ impl FetchContext {
             reader: terms.reader,
         };
         let mut fetched = replica.read(&request);
-        if let (ReadAs::Follower(_), Some(epoch)) = (terms.reader, wanted.hole_epoch) {
-            replica.compare_holes(epoch, &mut fetched);
-        } else if terms.repairs && first {
+        if terms.repairs && first {
             replica.serve_repair(wanted.fetch_offset, request.max_bytes, &mut fetched);
             fetched.names_local_start = true;
         }

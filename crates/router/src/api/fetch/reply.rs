@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 use ottla_codec::{EncodeError, ErrorCodes, put_varint};
 use ottla_net::{Frame, Part};
-use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched, HOLES_TAG, Holes, REPAIR_TAG};
+use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched, REPAIR_TAG};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
 
@@ -57,8 +57,6 @@ pub(crate) struct PartitionReply {
     pub(crate) log_start: Offset,
     /// End of the last common epoch, if the reader's log diverges (version 12 on).
     pub(crate) diverging: Option<EpochEnd>,
-    /// The leader's holes, if the follower has others (version 12 on).
-    pub(crate) holes: Option<Holes>,
     /// The first offset on disk, and true if the high watermark is stale (version 12 on).
     pub(crate) for_repair: Option<(Offset, bool)>,
     /// End offset and epoch of a snapshot to fetch instead (version 12 on). Only for the metadata log.
@@ -118,7 +116,6 @@ impl PartitionReply {
                 last_stable_offset: fetched.view.last_stable_offset,
                 log_start: fetched.view.log_start,
                 diverging: fetched.diverging,
-                holes: fetched.holes,
                 for_repair: fetched
                     .names_local_start
                     .then_some((fetched.view.local_start, fetched.view.is_stale)),
@@ -144,7 +141,6 @@ impl PartitionReply {
             last_stable_offset: -1,
             log_start: -1,
             diverging: None,
-            holes: None,
             for_repair: None,
             snapshot: None,
             preferred_replica: NO_LEADER,
@@ -157,7 +153,7 @@ impl PartitionReply {
     /// True if the reader can continue at its offset.
     #[must_use]
     pub(crate) fn is_plain(&self) -> bool {
-        self.error.is_ok() && self.diverging.is_none() && self.snapshot.is_none() && self.holes.is_none()
+        self.error.is_ok() && self.diverging.is_none() && self.snapshot.is_none()
     }
 }
 
@@ -279,8 +275,7 @@ impl Encoder {
             let tags = u32::from(partition.diverging.is_some())
                 + u32::from(partition.current_leader.is_some())
                 + u32::from(partition.snapshot.is_some())
-                + u32::from(partition.for_repair.is_some())
-                + u32::from(partition.holes.is_some());
+                + u32::from(partition.for_repair.is_some());
             put_varint(&mut self.gather.out, tags);
             if let Some(end) = partition.diverging {
                 self.gather.out.put_slice(&[0, 13]); // tag, size
@@ -305,11 +300,6 @@ impl Encoder {
                 self.gather.out.put_u8(9); // size
                 self.gather.out.put_i64(start);
                 self.gather.out.put_u8(is_stale.into());
-            }
-            if let Some(holes) = partition.holes.as_ref().map(Holes::encode) {
-                put_varint(&mut self.gather.out, HOLES_TAG.unsigned_abs());
-                put_varint(&mut self.gather.out, holes.len() as u32);
-                self.gather.out.put_slice(&holes);
             }
         }
     }

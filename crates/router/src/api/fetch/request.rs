@@ -7,7 +7,7 @@ use std::{
 
 use ottla_codec::messages::{FetchRequest, TopicName};
 use ottla_metadata::Image;
-use ottla_replica_manager::{HOLES_TAG, Holes, REPAIR_TAG, ReadAs};
+use ottla_replica_manager::{REPAIR_TAG, ReadAs};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId, millis};
 
@@ -136,15 +136,10 @@ pub(super) fn refuse_isolation(wanted: &[Wanted], session: &SessionRequest) -> F
 /// Returns the requested and the forgotten partitions. Copies the name of each topic, because sessions and
 /// waiting requests would otherwise keep the request's frame in memory.
 pub(super) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
-    let names_holes = request.unknown_tagged_fields.contains_key(&HOLES_TAG);
     let mut wanted = Vec::new();
     for topic in request.topics {
         let name = TopicKey::from(TopicName(wire(&topic.topic)));
         for partition in topic.partitions {
-            let hole_epoch = names_holes.then(|| {
-                let field = partition.unknown_tagged_fields.get(&HOLES_TAG).and_then(|it| it.first_chunk());
-                field.map_or(Holes::NO_EPOCH, |epoch| i32::from_be_bytes(*epoch))
-            });
             wanted.push(Wanted {
                 key: PartitionKey {
                     topic_id: TopicId(topic.topic_id),
@@ -155,7 +150,6 @@ pub(super) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
                 max_bytes: partition.partition_max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
                 last_fetched_epoch: partition.last_fetched_epoch,
-                hole_epoch,
                 log_start: partition.log_start_offset,
             });
         }

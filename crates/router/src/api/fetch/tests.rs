@@ -14,7 +14,7 @@ use ottla_codec::{
     },
 };
 use ottla_net::{Frame, Part};
-use ottla_replica_manager::{AbortedTransaction, EpochEnd, HOLES_TAG, Holes, REPAIR_TAG};
+use ottla_replica_manager::{AbortedTransaction, EpochEnd, REPAIR_TAG};
 use ottla_types::{ErrorCode, TopicId};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -44,7 +44,6 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
     (head, aborted, tags, records()).prop_map(
         |(head, aborted, (diverging, leader, snapshot, preferred), records)| {
             let (index, error, high_watermark, last_stable_offset, log_start) = head;
-            let holes = (index % 2 == 0).then(|| Bytes::from_static(&[1; 13]));
             let for_repair = (index % 3 == 0).then_some((log_start ^ 1, index % 2 == 0));
             let ours = PartitionReply {
                 index,
@@ -55,7 +54,6 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
                 log_start,
                 diverging: diverging.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset }),
                 snapshot,
-                holes: holes.as_deref().and_then(Holes::decode),
                 preferred_replica: preferred,
                 current_leader: leader,
                 aborted: aborted.as_ref().map(|aborted| {
@@ -83,7 +81,6 @@ fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
                     aborted.into_iter().map(ended).collect()
                 }))
                 .with_records(Some(records.into_iter().flat_map(|(_, bytes)| bytes).collect()));
-            theirs.unknown_tagged_fields.extend(holes.map(|holes| (HOLES_TAG, holes)));
             let field = for_repair.map(|(start, is_stale)| {
                 (REPAIR_TAG, Bytes::from([&start.to_be_bytes()[..], &[u8::from(is_stale)]].concat()))
             });

@@ -2,10 +2,11 @@
 #![allow(dead_code, missing_docs, unreachable_pub, reason = "each test file uses a part")]
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
     fs,
     os::unix::fs::FileExt,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -17,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 use ottla_records::{Batch, BatchBuilder, BatchHeader, Codec, Producer, Stamped};
 use ottla_storage::{
     Collect, DirOptions, LoadReport, Loader, Log, LogConfig, LogDir, LogReader, MetaProperties, Part,
-    PartitionLoader, Slice,
+    PartitionLoader, Salvage, Slice,
 };
 use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
 
@@ -72,6 +73,37 @@ impl TestDir {
         assert_eq!(logs.len(), 1);
         (dir, logs.remove(0), report)
     }
+
+    /// Returns the `-stray` directories.
+    pub fn strays(&self) -> Vec<PathBuf> {
+        let paths = fs::read_dir(self.path()).expect("lists").map(|entry| entry.expect("lists").path());
+        paths.filter(|path| path.to_string_lossy().ends_with("-stray")).collect()
+    }
+
+    /// Returns the files of the only log.
+    pub fn log_files(&self) -> Contents {
+        contents(&self.path().join("topic-0"))
+    }
+}
+
+/// The bytes of files by their names.
+pub type Contents = BTreeMap<OsString, Vec<u8>>;
+
+pub fn contents(dir: &Path) -> Contents {
+    let entries = fs::read_dir(dir).expect("lists").map(|entry| entry.expect("lists"));
+    entries.map(|entry| (entry.file_name(), fs::read(entry.path()).expect("reads"))).collect()
+}
+
+/// Replaces a closed log by the salvaged one. Returns the price.
+pub fn salvage(log: &mut Log) -> Salvage {
+    assert!(log.is_closed());
+    let collect = Collect::new(LogConfig::clone(log.config()));
+    let mut price = None;
+    let loader = collect.begin(log.partition(), log.topic_id());
+    assert!(log.salvage(loader, &mut |shown| price.replace(shown.clone()).is_none()).expect("salvages"));
+    *log = collect.into_logs().pop().expect("there is a log");
+    assert!(!log.is_closed());
+    price.expect("has asked for consent")
 }
 
 /// Copies a directory's files, but no directories in it. RocksDB replaces files in the background, so the

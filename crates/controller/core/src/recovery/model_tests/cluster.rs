@@ -52,6 +52,15 @@ pub(super) enum Step {
     Reassign,
 }
 
+impl Step {
+    fn is_fault(self) -> bool {
+        matches!(
+            self,
+            Self::Shrink(_) | Self::Fence(_) | Self::Kill(_) | Self::PowerCut { .. } | Self::NewDisk(_)
+        )
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
     /// The controller's state of the partition.
@@ -62,6 +71,7 @@ pub(super) struct Cluster {
     /// The epoch of each record that has been below a leader's high watermark.
     pub(super) committed: Vec<LeaderEpoch>,
     pub(super) writes: u8,
+    pub(super) faults: u8,
     /// The nodes that have lost data.
     pub(super) lossy: [bool; 3],
 }
@@ -88,6 +98,7 @@ impl Cluster {
             nodes: NODES.map(|id| Node::start(id, 0, Log::default(), None)),
             committed: Vec::new(),
             writes: 0,
+            faults: 0,
             lossy: [false; 3],
         };
         NODES.into_iter().for_each(|id| cluster.learn(id));
@@ -110,7 +121,9 @@ impl Cluster {
         );
         for id in NODES {
             self.steps_of_broker(scenario, id, out);
-            self.faults_of_broker(scenario, id, out);
+            if self.faults < scenario.faults {
+                self.faults_of_broker(scenario, id, out);
+            }
         }
     }
 
@@ -119,6 +132,7 @@ impl Cluster {
         let leads = replica.leads().is_some();
         let has_leader = self.leader_of(id).is_some();
         let possible = [
+            (Step::Unfence(id), self.fenced[id as usize]),
             (Step::Learn(id), !self.is_current(id)),
             (Step::Write(id), leads && self.writes < scenario.writes),
             (Step::Delete(id), leads && scenario.deletes_records && log.start < replica.high_watermark()),
@@ -137,20 +151,20 @@ impl Cluster {
         let possible = [
             (Step::Shrink(id), is_in_sync && self.partition.leader != id),
             (Step::Fence(id), self.partition.is_eligible(id) && !is_fenced),
-            (Step::Unfence(id), is_fenced),
             (Step::Kill(id), true),
             (Step::NewDisk(id), may_lose && scenario.replaces_disks),
         ];
         out.extend(possible.into_iter().filter_map(|(step, is_possible)| is_possible.then_some(step)));
         let log = &self.node(id).log;
-        out.extend(
-            (log.start..log.end()).filter(|_| may_lose).map(|keeps| Step::PowerCut { node: id, keeps }),
-        );
+        if may_lose {
+            out.extend((log.start..log.end()).map(|keeps| Step::PowerCut { node: id, keeps }));
+        }
     }
 
     /// Returns the state after a step, or `None` if the step has no effect.
     pub(super) fn after(&self, scenario: &Scenario, step: Step) -> Option<Self> {
         let mut next = self.clone();
+        next.faults += u8::from(step.is_fault());
         match step {
             Step::Write(id) => {
                 next.writes += 1;
@@ -178,7 +192,7 @@ impl Cluster {
             Step::NewDisk(id) => {
                 next.lossy[id as usize] = true;
                 next.nodes[id as usize].log = Log::default();
-                next.restart(id, Some(Loss { synced: Offset::MAX, hole: None }));
+                next.restart(id, Some(Loss::End));
             }
             Step::Recover { has_timed_out } => {
                 let winner = self.winner(scenario, has_timed_out)?;
@@ -295,7 +309,9 @@ impl Cluster {
     fn set_minimum(&mut self, min_isr: usize) {
         let (elr, last_known_elr) = self.rules().after_new_minimum(&self.partition);
         self.partition.partition_epoch += i32::from(!elr.is_empty() || !last_known_elr.is_empty());
-        (self.partition.elr, self.partition.last_known_elr, self.min_isr) = (elr, last_known_elr, min_isr);
+        self.partition.elr = elr;
+        self.partition.last_known_elr = last_known_elr;
+        self.min_isr = min_isr;
     }
 
     fn reassign(&mut self, target: &[NodeId]) {
@@ -312,7 +328,8 @@ impl Cluster {
 
     /// Returns the winner of an automatic recovery election.
     fn winner(&self, scenario: &Scenario, has_timed_out: bool) -> Option<NodeId> {
-        let reports = NODES.map(|id| self.node(id).replica.report().filter(|_| self.has_reported(id)));
+        let reports =
+            NODES.map(|id| if self.has_reported(id) { self.node(id).replica.report() } else { None });
         let presence =
             |id: NodeId| reports[id as usize].as_ref().map_or(Presence::Absent, Presence::Reported);
         let last = self.partition.last_known_leader()?;

@@ -51,7 +51,7 @@ impl Hash for Cluster {
             .hash(state);
         (partition.leader, partition.last_known_leader(), self.is_recovering()).hash(state);
         (ranks.get(partition.leader_epoch), self.min_isr, self.fenced, self.writes, self.lossy).hash(state);
-        self.committed.len().hash(state);
+        (self.committed.len(), self.faults).hash(state);
         self.committed.iter().for_each(|epoch| ranks.get(*epoch).hash(state));
         for (node, id) in self.nodes.iter().zip(0..) {
             let replica = &node.replica;
@@ -67,7 +67,7 @@ impl Hash for Cluster {
             let epoch = replica.leader_epoch();
             let is_live = epoch == partition.leader_epoch
                 || self.nodes.iter().any(|it| it.replica.leads() == Some(epoch));
-            (ranks.get(epoch).filter(|_| is_live), replica.leads().is_some()).hash(state);
+            (is_live.then(|| ranks.get(epoch)).flatten(), replica.leads().is_some()).hash(state);
             if replica.leads().is_some() {
                 node.seen.map(|(_, min_isr)| min_isr).hash(state);
                 self.hash_leader(replica, state);

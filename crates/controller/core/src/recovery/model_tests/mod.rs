@@ -1,11 +1,14 @@
 //! Checks the election rule in every history of one small partition (docs/adr/0081).
 //!
 //! The model runs the real rules of the controller and of the replicas. Only logs and messages are models.
-//! The numbers of records and of nodes that lose data have bounds, but elections and crashes have none.
+//! The numbers of records, of faults and of nodes that lose data have bounds. The short run has the first
+//! search, and the release run has all.
 
 mod cluster;
 mod fingerprint;
 mod node;
+#[path = "../../../../../dev/xtask/tests/size/mod.rs"]
+mod size;
 
 use ottla_types::NodeId;
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -40,6 +43,8 @@ struct Scenario {
     /// The values between which `min.insync.replicas` can change. The first one applies at first.
     minimums: &'static [usize],
     writes: u8,
+    /// The number of crashes, fenced brokers and removals from the ISR after the prologue.
+    faults: u8,
     /// The number of nodes that can lose data, each as often as it likes.
     lossy_nodes: usize,
     /// True if such a node can lose its whole disk, and not only the end of its log.
@@ -64,13 +69,14 @@ impl Scenario {
 
     /// Fails with the shortest history that breaks a property.
     fn verify(self) {
-        let checker = self.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-        println!("{} states", checker.unique_state_count());
+        let checker = self.checker().threads(2).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+        println!("{self:?}: {} states", checker.unique_state_count());
         checker.assert_properties();
     }
 
-    /// Fails unless `bug` breaks `property`.
-    fn find(self, bug: Bug, property: &'static str) {
+    /// Fails unless `bug` loses a record.
+    fn find(self, bug: Bug) {
+        let property = if self.is_within_promise() { KEEPS_COMMITTED } else { KEEPS_STORED };
         let search = Self { bug: Some(bug), ..self }.checker();
         let checker = search.finish_when(HasDiscoveries::AnyOf([property].into())).spawn_bfs().join();
         println!("{bug:?}: {:?}", checker.assert_any_discovery(property).into_actions());
@@ -83,7 +89,7 @@ impl Model for Scenario {
 
     fn init_states(&self) -> Vec<Cluster> {
         let take = |cluster: Cluster, step: &Step| cluster.after(self, *step).expect("the step is possible");
-        vec![self.prologue.iter().fold(Cluster::new(self), take)]
+        vec![Cluster { faults: 0, ..self.prologue.iter().fold(Cluster::new(self), take) }]
     }
 
     fn actions(&self, cluster: &Cluster, steps: &mut Vec<Step>) {
@@ -122,6 +128,7 @@ const USUAL: Scenario = Scenario {
     target: None,
     minimums: &[2],
     writes: 2,
+    faults: 2,
     lossy_nodes: 1,
     replaces_disks: true,
     deletes_records: false,
@@ -129,8 +136,8 @@ const USUAL: Scenario = Scenario {
     bug: None,
 };
 
-/// The first half of figure 8 in the Raft paper. Brokers 0 and 2 have one record, and broker 1 has another one
-/// with a newer epoch. Neither is committed, and broker 2 leads alone.
+/// The first half of figure 8 in the Raft paper. Brokers 0 and 2 have one record, and broker 1 has another
+/// one with a newer epoch. Neither is committed, and broker 2 leads alone.
 const RIVALS: &[Step] = &[
     Step::Write(0),
     Step::Fetch { follower: 2, receives: true },
@@ -141,57 +148,33 @@ const RIVALS: &[Step] = &[
     Step::Learn(2),
 ];
 
-#[test]
-fn keeps_committed_records_when_leaders_have_diverged() {
-    let scenario = Scenario { prologue: RIVALS, ..USUAL };
-    scenario.verify();
-    scenario.find(Bug::NewestLogWins, KEEPS_COMMITTED);
-}
+/// Broker 2 has the first record, and has left the ISR before its commit.
+const LAGGARD: &[Step] = &[Step::Write(0), Step::Fetch { follower: 2, receives: true }, Step::Shrink(2)];
+
+/// Each search, with a bug that it must find.
+const SEARCHES: &[(Scenario, Bug)] = &[
+    (Scenario { prologue: RIVALS, ..USUAL }, Bug::NewestLogWins),
+    (Scenario { prologue: LAGGARD, ..USUAL }, Bug::LastLeaderWins),
+    // All nodes lose data.
+    (Scenario { minimums: &[1], lossy_nodes: 3, prologue: LAGGARD, ..USUAL }, Bug::OthersAreIgnored),
+    (Scenario { lossy_nodes: 3, replaces_disks: false, prologue: LAGGARD, ..USUAL }, Bug::OthersAreIgnored),
+    // The minimum changes.
+    (Scenario { minimums: &[2, 3], prologue: RIVALS, ..USUAL }, Bug::TimeoutSkipsMembers),
+    (Scenario { minimums: &[2, 1], lossy_nodes: 0, prologue: RIVALS, ..USUAL }, Bug::TimeoutSkipsMembers),
+    // Replicas move. In the second search, the leader needs fewer than the minimum until the new one has
+    // joined.
+    (Scenario { target: Some(&[0, 2]), ..TWO_REPLICAS }, Bug::LastLeaderWins),
+    (Scenario { target: Some(&[0, 1, 2]), minimums: &[3], ..TWO_REPLICAS }, Bug::LastLeaderWins),
+    // The log start moves.
+    (Scenario { deletes_records: true, prologue: RIVALS, ..USUAL }, Bug::NewestLogWins),
+];
+
+const TWO_REPLICAS: Scenario = Scenario { replicas: &[0, 1], writes: 1, ..USUAL };
 
 #[test]
-#[ignore = "the release run has the large searches"]
-fn keeps_committed_records_when_one_node_loses_data() {
-    USUAL.verify();
-    for bug in [Bug::NewestLogWins, Bug::LastLeaderWins, Bug::TimeoutSkipsMembers] {
-        USUAL.find(bug, KEEPS_COMMITTED);
-    }
-}
-
-#[test]
-#[ignore = "the release run has the large searches"]
-fn keeps_stored_records_when_all_nodes_lose_data() {
-    for minimums in [&[1], &[2]] {
-        let scenario = Scenario { minimums, lossy_nodes: 3, replaces_disks: minimums == &[1], ..USUAL };
+fn keeps_committed_records_in_every_history() {
+    for (scenario, bug) in size::sized(&SEARCHES[..1], SEARCHES) {
         scenario.verify();
-        scenario.find(Bug::OthersAreIgnored, KEEPS_STORED);
+        scenario.find(*bug);
     }
-}
-
-#[test]
-#[ignore = "the release run has the large searches"]
-fn keeps_committed_records_when_the_minimum_changes() {
-    for (minimums, lossy_nodes) in [(&[2, 3], 1), (&[2, 1], 0)] {
-        let scenario = Scenario { minimums, lossy_nodes, prologue: RIVALS, ..USUAL };
-        scenario.verify();
-        scenario.find(Bug::TimeoutSkipsMembers, KEEPS_COMMITTED);
-    }
-}
-
-/// In the second scenario, the leader needs fewer replicas than the minimum until the new one has joined.
-#[test]
-#[ignore = "the release run has the large searches"]
-fn keeps_committed_records_when_replicas_move() {
-    for (target, minimums) in [(&[0, 2][..], &[2]), (&[0, 1, 2], &[3])] {
-        let scenario = Scenario { replicas: &[0, 1], target: Some(target), minimums, writes: 1, ..USUAL };
-        scenario.verify();
-        scenario.find(Bug::LastLeaderWins, KEEPS_COMMITTED);
-    }
-}
-
-#[test]
-#[ignore = "the release run has the large searches"]
-fn keeps_committed_records_when_the_log_start_moves() {
-    let scenario = Scenario { deletes_records: true, writes: 3, prologue: RIVALS, ..USUAL };
-    scenario.verify();
-    scenario.find(Bug::NewestLogWins, KEEPS_COMMITTED);
 }

@@ -56,7 +56,13 @@ impl ReplicaLog for Log {
 
     fn store_loss(&mut self, _: &Partition) {}
 
-    fn store_holes(&mut self, _: &Partition) {}
+    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+        unreachable!("a closed log acts like a new disk")
+    }
+
+    fn restamp(&mut self, _: Offset, _: LeaderEpoch) -> Option<()> {
+        unreachable!("the model has no operator")
+    }
 }
 
 #[derive(Clone, Debug)]

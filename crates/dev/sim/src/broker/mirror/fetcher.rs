@@ -3,11 +3,9 @@
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
 use bytes::Bytes;
-use ottla_mirror_core::{
-    Change, Cursor, GapSearch, Problem, Progress, SourceLog, Terms, stored::MirroredTopic,
-};
+use ottla_mirror_core::{Change, Cursor, Problem, Progress, SourceLog, Terms, stored::MirroredTopic};
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_core::{marker, recovery::Substitute};
+use ottla_replica_core::marker;
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
 
 use super::{Broker, Port, RETRY_MS, unanswered};
@@ -35,11 +33,6 @@ fn encode(batch: &Batch) -> Bytes {
     let facts = &batch.facts;
     let builder = BatchBuilder::new(facts.base_offset).leader_epoch(batch.leader_epoch);
     if let Some(end) = batch.end() {
-        if facts.is_substitute() {
-            return Substitute { batch: *facts, end, is_guess: batch.is_guess() }
-                .stamped(batch.leader_epoch)
-                .to_bytes();
-        }
         return marker(builder, (facts.producer_id, facts.epoch), end, facts.max_timestamp.0);
     }
     let producer =
@@ -114,16 +107,12 @@ impl Port {
             let (_, log) = broker.replica(job.tp).ok_or_else(out_of_date)?;
             let header =
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
-            let mut gaps = GapSearch::new(&job.terms, &local);
-            while let Some(offset) = gaps.next_offset() {
-                gaps.read(log.read(offset, Offset::MAX, usize::MAX).iter().map(header).map(Ok))?;
-            }
             if env.has(PlantedFault::SkipComparison) {
                 let source = SourceLog { start, end, epoch_end: ottla_replica_core::EpochEnd::UNKNOWN };
-                return Cursor::align(job.terms, &local, &gaps, &source, &|_| Ok(None));
+                return Cursor::align(job.terms, &local, &source, &|_| Ok(None));
             }
             let batch_at = |offset| Ok(log.read(offset, Offset::MAX, 1).first().map(header));
-            Cursor::align(job.terms, &local, &gaps, &SourceLog { start, end, epoch_end }, &batch_at)
+            Cursor::align(job.terms, &local, &SourceLog { start, end, epoch_end }, &batch_at)
         })
         .await
     }

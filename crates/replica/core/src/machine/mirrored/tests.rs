@@ -1,6 +1,6 @@
 //! The leader of a copy, from its election to the switch.
 
-use ottla_types::{FinishedSwitch, NodeId, ProducerEpoch, ProducerId};
+use ottla_types::{FinishedSwitch, ProducerEpoch, ProducerId};
 
 use super::*;
 use crate::{
@@ -12,25 +12,25 @@ const SWITCH: FinishedSwitch = FinishedSwitch { own_epoch: 200, partitions: 1, o
 const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
 
 fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState) -> Effects {
-    lead_with(partition, &[1, 2], leader_epoch, state)
+    lead_with(partition, false, leader_epoch, state)
 }
 
 fn lead_with(
     partition: &mut Partition,
-    replicas: &[NodeId],
+    recovering: bool,
     leader_epoch: LeaderEpoch,
     state: MirrorState,
 ) -> Effects {
     let term = LeaderTerm {
         leader_epoch,
         partition_epoch: 0,
-        replicas: replicas.to_vec(),
-        isr: replicas.to_vec(),
+        replicas: vec![1, 2],
+        isr: vec![1, 2],
         newcomers: Vec::new(),
         awaits_sync: false,
         awaits_scrub: false,
         withdrawn: Vec::new(),
-        recovering: false,
+        recovering,
         brokers: Brokers::default(),
         rules: Rules {
             mirror: Some(state),
@@ -133,7 +133,7 @@ fn check_rest_is_written(mut stopping: Partition, lose: impl Fn(Partition) -> Pa
 }
 
 fn with_loss(partition: Partition) -> Partition {
-    partition.after_restart(false, Some(Loss { synced: 99, hole: None }))
+    partition.after_restart(false, Some(Loss::End))
 }
 
 fn without_copy(mut partition: Partition) -> Partition {
@@ -152,9 +152,9 @@ fn writes_the_rest_when_a_crash_takes_unsynced_markers() {
     lead(&mut partition, 200, MirrorState::Stopping);
     let all = mark(&mut partition.clone(), usize::MAX);
     let mut partition = with_loss(without_copy(partition));
-    assert!(lead_with(&mut partition, &[1], 201, MirrorState::Stopped).store_holes);
+    lead_with(&mut partition, false, 201, MirrorState::Stopped);
     mark(&mut partition, all.len() - 1);
-    lead_with(&mut partition, &[1], 202, MirrorState::Stopped);
+    lead_with(&mut partition, true, 202, MirrorState::Stopped);
     assert_eq!(mark(&mut partition, usize::MAX), [resetting(SWITCH.old_ids)]);
 }
 
@@ -194,38 +194,7 @@ fn writes_no_marker_when_an_own_transaction_has_ended() {
 }
 
 #[test]
-fn cuts_a_late_follower_when_the_leader_fills_a_hole() {
-    let mut holes = Holes::default();
-    holes.add(7, 4);
-    let mut leader = log(&[(3, 0)]).with_holes(holes);
-    lead(&mut leader, 100, MirrorState::Mirroring);
-    let mut follower = leader.clone();
-    let effects = &mut Effects::default();
-    leader.list_cut(4, effects);
-    follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
-    follower.on(TIME, Event::HolesDiffer { holes: leader.holes, log_start: 0, is_eligible: true }, effects);
-    follower.on(TIME, Event::LeaderAnswered { log_start: 0 }, effects);
-    assert_eq!(effects.truncate_to, Some(4));
-}
-
-#[test]
-fn keeps_an_eligible_copy_when_the_leader_lost_its_holes() {
-    let mut holes = Holes::default();
-    holes.add(7, 4);
-    let mut follower = log(&[(3, 0)]).with_holes(holes);
-    lead(&mut follower, 100, MirrorState::Mirroring);
-    let effects = &mut Effects::default();
-    follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
-    follower.on(
-        TIME,
-        Event::HolesDiffer { holes: Holes::default(), log_start: 0, is_eligible: true },
-        effects,
-    );
-    assert_eq!(follower.loss(), None);
-}
-
-#[test]
-fn spares_own_producers_when_a_hole_has_the_markers() {
+fn spares_own_producers_when_a_gap_has_the_markers() {
     let mut partition = with_producers();
     let effects = &mut Effects::default();
     partition.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
@@ -288,18 +257,18 @@ fn takes_only_missing_markers_when_it_becomes_a_copy() {
 }
 
 #[test]
-fn ends_at_the_hole_when_a_copy_is_elected_with_one() {
+fn ends_at_the_gap_when_a_copy_is_elected_with_one() {
     let elected = |state| {
-        let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss { synced: 10, hole: Some(4) }));
-        (lead(&mut partition, 100, state).truncate_to, partition.hole())
+        let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss::salvaged(None, None, 4)));
+        (lead(&mut partition, 100, state).truncate_to, partition.gap())
     };
     assert_eq!(elected(MirrorState::Mirroring), (Some(4), Some(4)), "the driver keeps the later segments");
-    assert_eq!(elected(MirrorState::Stopped), (None, None));
+    assert_eq!(elected(MirrorState::Stopped).0, None);
 }
 
 #[test]
-fn ends_at_the_hole_when_elected_during_a_switch() {
-    let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss { synced: 10, hole: Some(4) }));
+fn ends_at_the_gap_when_elected_during_a_switch() {
+    let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss::salvaged(None, None, 4)));
     let mut effects = lead(&mut partition, 100, MirrorState::Stopping);
     assert_eq!(effects.truncate_to, Some(4));
     assert_eq!(partition.stop_markers(0, 1), None, "the disk may refuse the cut");

@@ -40,15 +40,15 @@ fn snapshot(log: &Log, end: Offset) -> Outcomes {
     Outcomes { end, producers, stored }
 }
 
-/// Returns the log after a start that has found the holes, and the undecided producers.
-fn recover(log: &Log, holes: &[(Offset, Offset)], known: &Outcomes) -> (Log, BTreeSet<ProducerId>) {
-    let holes = holes.iter().map(|(start, end)| *start..*end);
+/// Returns the log after a salvage of the gaps, and the undecided producers.
+fn recover(log: &Log, gaps: &[(Offset, Offset)], known: &Outcomes) -> (Log, BTreeSet<ProducerId>) {
+    let gaps = gaps.iter().map(|(start, end)| *start..*end);
     let mut rest = log.clone();
-    rest.retain(|(batch, _)| !holes.clone().any(|hole| hole.contains(&batch.base_offset)));
-    let mut lost = LostMarkers::new(&ProducerTable::default(), holes);
+    rest.retain(|(batch, _)| !gaps.clone().any(|gap| gap.contains(&batch.base_offset)));
+    let mut lost = LostMarkers::new(&ProducerTable::default(), gaps);
     rest.iter().for_each(|(batch, end)| lost.record(batch, *end));
-    let Substitutes { by_hole, undecided } = lost.decide(known);
-    rest.extend(by_hole.iter().flatten().map(|one| (one.batch, Some(one.end))));
+    let Substitutes { by_gap, undecided } = lost.decide(known);
+    rest.extend(by_gap.iter().flatten().map(|one| (one.batch, Some(one.end))));
     rest.sort_by_key(|(batch, _)| batch.base_offset);
     assert!(rest.is_sorted_by(|(a, _), (b, _)| a.base_offset < b.base_offset));
     (rest, undecided)
@@ -81,21 +81,13 @@ proptest! {
     fn commits_no_other_record_when_the_snapshot_is_old(
         log in logs(), first in 0..8_i64, second in 12..18_i64, len in 1..6_i64, end in 0..24_i64,
     ) {
-        let holes = [(first, first + len), (second, second + len)];
-        let (rest, undecided) = recover(&log, &holes, &snapshot(&log, end));
+        let gaps = [(first, first + len), (second, second + len)];
+        let (rest, undecided) = recover(&log, &gaps, &snapshot(&log, end));
         prop_assert!(len < 3 || undecided.is_empty());
         for (batch, _) in rest.iter().filter(|(it, _)| !it.control && !undecided.contains(&it.producer_id)) {
             prop_assert!(outcome(&rest, batch) != Some(Commit) || outcome(&log, batch) == Some(Commit));
         }
     }
-}
-
-#[test]
-fn keeps_its_commit_when_a_later_start_has_no_snapshot() {
-    let log = log_of(&[(7, None), (7, Some(Commit)), (7, None), (7, None), (7, Some(Abort))]);
-    let (once, _) = recover(&log, &[(1, 3)], &snapshot(&log, 5));
-    assert_eq!(outcome(&once, &log[0].0), Some(Commit));
-    assert_eq!(recover(&once, &[(1, 2)], &Outcomes::default()).0, once);
 }
 
 #[test]

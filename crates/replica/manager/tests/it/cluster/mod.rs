@@ -17,14 +17,15 @@ use ottla_codec::{
     messages::{
         AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
         AssignReplicasToDirsResponse, BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest,
-        ListOffsetsResponse, alter_partition_response, fetch_response, list_offsets_response,
+        ListOffsetsResponse, alter_partition_response, assign_replicas_to_dirs_response, fetch_response,
+        list_offsets_response,
     },
     persisted::metadata::{
-        ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+        ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
         register_broker_record::BrokerEndpoint,
     },
 };
-use ottla_metadata::{Fact, Image, Partition, ResourceType, partition_record};
+use ottla_metadata::{Fact, Image, Partition, ResourceType, directory, partition_record};
 use ottla_net::Part;
 use ottla_replica_manager::{
     ControllerLink, FetchPosition, FollowerFetch, Isolation, LeaderLink, LeaderLinks, LinkError, LongPoll,
@@ -80,6 +81,8 @@ pub struct Cluster {
     /// `replica.fetch.max.bytes` of brokers that start later. A response then has room for ten partitions.
     pub fetch_max_bytes: Mutex<Option<i32>>,
     pub fetches: FetchCounts,
+    /// The error with which the controller refuses reports of log dirs.
+    pub dirs_error: Mutex<Option<ErrorCode>>,
 }
 
 /// Numbers of the followers' fetches.
@@ -90,6 +93,11 @@ pub struct FetchCounts {
     pub ahead: AtomicU32,
     /// Partitions whose fetch offset was beyond the follower's log end, when the request was sent.
     pub early: AtomicU32,
+}
+
+/// Returns the id of a broker's log dir in [`Cluster::start_with_dirs`].
+pub fn dir_id(node: NodeId) -> Uuid {
+    Uuid::from_u128(1000 + u128::from(node.unsigned_abs()))
 }
 
 /// Applies an image, with the configuration that it gives to the broker.
@@ -107,10 +115,20 @@ impl Cluster {
 
     /// The same, with `replica.fetch.wait.max.ms`.
     pub fn start_with(nodes: i32, partitions: i32, lag_ms: i64, wait_max_ms: i32) -> Arc<Self> {
+        Self::build(nodes, partitions, lag_ms, wait_max_ms, false)
+    }
+
+    /// Starts brokers with one partition, and a controller that knows their log dirs.
+    pub fn start_with_dirs(nodes: i32, lag_ms: i64) -> Arc<Self> {
+        Self::build(nodes, 1, lag_ms, 100, true)
+    }
+
+    fn build(nodes: i32, partitions: i32, lag_ms: i64, wait_max_ms: i32, has_dirs: bool) -> Arc<Self> {
         let mut dirs = BTreeMap::new();
         for node in 1..=nodes {
             let dir = tempfile::tempdir().expect("a temporary directory");
-            let meta = MetaProperties { cluster_id: "test".into(), node_id: node, directory_id: None };
+            let directory_id = has_dirs.then(|| dir_id(node));
+            let meta = MetaProperties { cluster_id: "test".into(), node_id: node, directory_id };
             meta.format(dir.path()).expect("formats");
             dirs.insert(node, dir);
         }
@@ -131,7 +149,12 @@ impl Cluster {
             links: Mutex::default(),
             fetch_max_bytes: Mutex::default(),
             fetches: FetchCounts::default(),
+            dirs_error: Mutex::new((!has_dirs).then_some(ErrorCode::UNSUPPORTED_VERSION)),
         });
+        if has_dirs {
+            let version = FeatureLevelRecord::default().with_name("metadata.version".to_owned().into());
+            cluster.change(version.with_feature_level(27));
+        }
         cluster.change(TopicRecord::default().with_name("a".to_owned().into()).with_topic_id(TOPIC.0));
         let replicas: Vec<BrokerId> = (1..=nodes).map(BrokerId).collect();
         for partition in 0..partitions {
@@ -288,6 +311,22 @@ impl Cluster {
         Partition::clone(self.image.lock().partition_by_id(TOPIC, number).expect("there"))
     }
 
+    /// Returns the path of a broker's log dir.
+    pub fn path(&self, node: NodeId) -> &std::path::Path {
+        self.dirs[&node].path()
+    }
+
+    /// Notes the log dir that a broker has reported for its replica.
+    fn assign_dir(&self, node: NodeId, number: i32, dir: Uuid) {
+        let _deciding = self.deciding.lock();
+        let mut after = self.partition(number);
+        let place = after.replicas.iter().position(|replica| *replica == node).expect("is a replica");
+        after.directories.resize(after.replicas.len(), directory::MIGRATING);
+        after.directories[place] = dir;
+        self.replace(number, after);
+        self.publish();
+    }
+
     pub fn broker(&self, node: NodeId) -> Option<Arc<ReplicaManager>> {
         self.brokers.lock().get(&node).cloned()
     }
@@ -435,10 +474,28 @@ impl ControllerLink for Controller {
 
     fn assign_dirs(
         &self,
-        _: AssignReplicasToDirsRequest,
+        request: AssignReplicasToDirsRequest,
     ) -> BoxFuture<'_, Result<AssignReplicasToDirsResponse, ErrorCode>> {
-        // This controller does not know log dirs.
-        Box::pin(async { Err(ErrorCode::UNSUPPORTED_VERSION) })
+        use assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
+        Box::pin(async move {
+            let cluster = self.cluster.upgrade().ok_or(ErrorCode::NOT_CONTROLLER)?;
+            if let Some(error) = *cluster.dirs_error.lock() {
+                return Err(error);
+            }
+            let mut response = AssignReplicasToDirsResponse::default();
+            for dir in &request.directories {
+                let mut topic = TopicData::default().with_topic_id(TOPIC.0);
+                for partition in dir.topics.iter().flat_map(|topic| &topic.partitions) {
+                    let number = partition.partition_index;
+                    cluster.assign_dir(request.broker_id.0, number, dir.id);
+                    topic.partitions.push(PartitionData::default().with_partition_index(number));
+                }
+                let mut reported = DirectoryData::default().with_id(dir.id);
+                reported.topics.push(topic);
+                response.directories.push(reported);
+            }
+            Ok(response)
+        })
     }
 }
 

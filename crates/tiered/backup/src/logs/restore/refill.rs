@@ -83,7 +83,7 @@ impl CompactedBackups for Refills {
     }
 }
 
-/// Marks the series of `last`. Once the replica leads, its hole looks like a gap of compaction.
+/// Marks the series of `last`. Once the replica leads, its missing start looks like a gap of compaction.
 async fn keep(bucket: &Bucket, held: &Held, last: &Chunk) -> Result<(), String> {
     let marker = last.series.keep_marker(&directory(bucket.prefix(), held.replica.id()));
     bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;

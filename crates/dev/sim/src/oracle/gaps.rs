@@ -1,10 +1,8 @@
-//! Checks around the holes of elected logs. All in-sync replicas must have the same holes on their disks.
+//! The gaps of salvaged logs. Only the bucket may still have records there.
 
-use std::ops::Range;
+use ottla_types::{NodeId, Offset};
 
-use ottla_types::{NodeId, Offset, TopicPartitionId};
-
-use super::{Disks, Oracle, Violation, partition::History, wrong};
+use super::{Disks, Oracle, partition::History};
 use crate::{env::Note, log::Entry};
 
 impl History {
@@ -36,31 +34,5 @@ impl Oracle {
             let history = self.partitions.entry(*tp).or_default();
             history.remote_end = history.remote_end.max(log.local_start());
         }
-    }
-
-    /// Checks that a follower sets records aside only while it cannot be elected cleanly.
-    pub(super) fn took_hole(
-        &mut self,
-        node: NodeId,
-        tp: TopicPartitionId,
-        offsets: &Range<Offset>,
-    ) -> Result<(), Violation> {
-        let history = self.partitions.entry(tp).or_default();
-        let partition = self.image.partition_by_id(tp.topic, tp.partition);
-        if partition.is_some_and(|it| it.is_in_sync(node) || it.elr.contains(&node))
-            && !history.awaits_unclean()
-            && !history.is_given_up(offsets.start)
-        {
-            return wrong(
-                "truncated-committed",
-                format!("{tp:?}: eligible node {node} gives up {offsets:?}"),
-            );
-        }
-        if !history.unclean.has_election {
-            let what = format!("{tp:?}: node {node} gives up {offsets:?}, although all elections were clean");
-            return wrong("truncated-committed", what);
-        }
-        history.durability.set_aside(node, offsets.clone());
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-"""Replicas agree about the hole of an elected log, and give up no healthy copy (docs/adr/0069, docs/adr/0062)."""
+"""Replicas agree about the gap of a salvaged log, and give up no healthy copy (docs/adr/0081, docs/adr/0062)."""
 
 import pytest
 
@@ -11,8 +11,8 @@ from harness.topics import reassign
 pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")]
 
 SETTINGS = rot.COLD | rot.NO_SCRUB | {"min.insync.replicas": "1"}
-ALL, HOLE = list(range(28)), [7, 8, 9]
-REST = [number for number in ALL if number not in HOLE]
+ALL, GAP = list(range(28)), [7, 8, 9]
+REST = [number for number in ALL if number not in GAP]
 
 
 def numbers_in(files) -> list[int]:
@@ -25,9 +25,9 @@ def filled(machines, replicas: list[int]) -> Numbers:
     return numbers
 
 
-def make_hole(node) -> None:
-    """The hole begins inside a segment, which a follower then cuts in place."""
-    file, position, _ = rot.spots(*node.segments(TOPIC))[HOLE[0]]
+def make_gap(node) -> None:
+    """The gap begins inside a segment, which a follower then cuts in place."""
+    file, position, _ = rot.spots(*node.segments(TOPIC))[GAP[0]]
     file.write_bytes(file.read_bytes()[:position])
 
 
@@ -43,14 +43,14 @@ def until_in_sync(numbers: Numbers, node) -> None:
 
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
-def test_followers_take_the_hole_when_they_return(tmp_path, policy):
-    """The last follower learns of the hole from the first one, which has restarted since."""
+def test_followers_take_the_gap_when_they_return(tmp_path, policy):
+    """The last follower learns of the gap from the first one, which has restarted since."""
     with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
         (elected, first, last), numbers = machines.brokers, filled(machines, [2, 3, 4])
         config = {"cleanup.policy": policy, "min.compaction.lag.ms": str(2**60)}
         view.configure(elected, view.TOPIC_CONFIGS, TOPIC, config)
         machines.terminate(last, first, elected)
-        make_hole(elected)
+        make_gap(elected)
         elect(numbers, elected)
         machines.boot(first)
         until_in_sync(numbers, first)
@@ -59,12 +59,12 @@ def test_followers_take_the_hole_when_they_return(tmp_path, policy):
         until_in_sync(numbers, last)
         assert [numbers_in(node.segments(TOPIC)) for node in machines.brokers] == [REST] * 3
         assert numbers.read(len(ALL)) == REST
-        machines.until_logged(last, "may have the only copy")
-        assert numbers_in(last.data.glob("*-stray/*.log")) == [5, 6, *HOLE]
+        machines.boot()
+        checks.until_agreed(machines, PARTITION)
 
 
 @pytest.mark.parametrize("outcomes", [("abort", "commit"), ("commit", "abort")], ids=lambda it: it[0])
-def test_keeps_the_outcome_when_a_marker_is_in_the_hole(tmp_path, outcomes):
+def test_keeps_the_outcome_when_a_marker_is_in_the_gap(tmp_path, outcomes):
     internal = {"transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1"}
     with rot.Rotting(tmp_path, "1+2", SETTINGS | internal | {"transaction.state.log.num.partitions": "1"}) as machines:
         (elected, whole), numbers = machines.brokers, Numbers(machines, [2, 3], FIVE_PER_SEGMENT)
@@ -93,11 +93,11 @@ def test_keeps_the_outcome_when_a_marker_is_in_the_hole(tmp_path, outcomes):
         assert stored[0] == stored[1]
 
 
-def test_fills_the_hole_when_a_whole_log_is_elected_later(tmp_path):
+def test_fills_the_gap_when_a_whole_log_is_elected_later(tmp_path):
     with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
         (elected, whole), numbers = machines.brokers, filled(machines, [2, 3])
         machines.terminate(whole, elected)
-        make_hole(elected)
+        make_gap(elected)
         elect(numbers, elected)
         assert numbers.read(len(ALL)) == REST
         machines.terminate(elected)
@@ -106,14 +106,14 @@ def test_fills_the_hole_when_a_whole_log_is_elected_later(tmp_path):
         numbers.assert_everywhere(len(ALL))
 
 
-@pytest.mark.parametrize("damaged", [10, 22])
-def test_repairs_leader_when_the_copy_is_after_a_hole(tmp_path, damaged):
+def test_old_log_repairs_the_leader_when_a_refill_meets_damage(tmp_path):
     with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
         (leader, follower), numbers = machines.brokers, filled(machines, [2, 3])
         machines.terminate(follower)
-        make_hole(follower)
-        rot.spots(*leader.segments(TOPIC))[damaged].flip("value")
+        make_gap(follower)
+        rot.spots(*leader.segments(TOPIC))[22].flip("value")
         machines.boot()
+        machines.until_logged(follower, "keeps its old log in")
         numbers.assert_everywhere(len(ALL))
 
 

@@ -1,0 +1,162 @@
+"""A cluster with a mirror loses a file within a log."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from types import SimpleNamespace
+
+import pytest
+
+from harness import settings, tiering
+from harness.disks import consent
+from harness.mirroring import ERROR, NEEDS_ATTENTION, Mirror, bounds, filled, log_of, producer_id, until_copied, write
+from harness.waiting import until
+from harness.wire.relay import Relay
+
+pytestmark = pytest.mark.only("ottla", reason="no release of Kafka has mirrors")
+
+SMALL_SEGMENTS = {"internal.segment.bytes": tiering.TIERED["internal.segment.bytes"]}
+
+
+def fill(source, leader) -> None:
+    """Writes in steps, so that both logs get several segments."""
+    for _ in range(8):
+        tiering.fill(source, "orders", 5)
+        until_copied(source, leader, "orders")
+
+
+def copied(source, destination) -> Mirror:
+    filled(source, "orders", 0, SMALL_SEGMENTS)
+    mirror = Mirror(source, destination).create()
+    fill(source, destination)
+    return mirror
+
+
+def remove_segment(broker) -> int:
+    """Stops the broker, removes its second segment, and returns the first offset of the gap."""
+    assert broker.terminate() == 0
+    segment = broker.segments("orders")[:-1][1]
+    segment.unlink()
+    return int(segment.stem)
+
+
+def lose_file(broker) -> int:
+    """Like `remove_segment`. Then starts the broker, and gives up the records."""
+    gap = remove_segment(broker)
+    consent.elect_uncleanly(broker.start(), "orders")
+    until("the leader", lambda: bounds(broker, "orders"))
+    return gap
+
+
+def test_copies_again_when_the_copy_has_lost_a_file(pair):
+    source, destination = pair()
+    mirror = copied(source, destination)
+    assert source.terminate() == 0
+    lose_file(destination)
+    until("the kept segments", lambda: list(destination.data.glob("*-stray")))
+    source.start()
+    until_copied(source, destination, "orders")
+    mirror.run("--stop", "--drain", "--timeout", "30")
+    assert log_of(destination, "orders") == log_of(source, "orders")
+
+
+@pytest.mark.long
+def test_keeps_a_prefix_when_the_switch_elects_a_gap(new_broker, new_cluster):
+    source = new_broker().start()
+    cluster = new_cluster("1+2", overrides={"offsets.topic.num.partitions": "1"}).start()
+    filled(source, "orders", 0, SMALL_SEGMENTS)
+    mirror = Mirror(source, cluster).create({"replication.factor": "1"})
+    [leader] = until("the leader", lambda: [node for node in cluster.brokers if bounds(node, "orders")])
+    fill(source, leader)
+    gap = remove_segment(leader)
+    assert "the brokers go on with the switch" in mirror.run("--stop", "--timeout", "1", code=ERROR)
+    consent.elect_uncleanly(leader.start(), "orders")
+    mirror.until_partition("orders", state="STOPPED", offset=gap)
+    assert log_of(leader, "orders") == [batch for batch in log_of(source, "orders") if batch.base_offset < gap]
+    until("the first write", lambda: write(leader, "orders") == (0, gap))
+    assert list(leader.data.glob("*-stray/*.log"))
+
+
+@pytest.mark.long
+def test_copies_again_when_a_file_is_lost_after_the_drain(pair):
+    source, destination = pair()
+    # With an earlier producer, a switch writes markers. They would keep the copy from going on.
+    producer_id(destination)
+    copied(source, destination)
+    drained, may_switch = threading.Event(), threading.Event()
+
+    def hold_the_switch(request: bytes) -> None:
+        if b'"Stop' in request:
+            drained.set()
+            may_switch.wait(settings.PATIENCE)
+
+    with closing(Relay().to(destination)) as relay, ThreadPoolExecutor() as pool:
+        relay.inspect = hold_the_switch
+        tool = Mirror(source, SimpleNamespace(bootstrap=f"127.0.0.1:{relay.port}"))
+        switch = pool.submit(tool.run, "--stop", "--drain")
+        assert drained.wait(settings.PATIENCE)
+        assert source.terminate() == 0
+        lose_file(destination)
+        may_switch.set()
+        until("the end of the first switch", lambda: "copies orders again" in destination.log)
+        assert write(destination, "orders")[0] != 0
+        source.start()
+        switch.result()
+    assert log_of(destination, "orders")[:-1] == log_of(source, "orders")
+    assert write(destination, "orders") == (0, 41)
+
+
+@pytest.mark.long
+def test_fills_the_gap_when_a_follower_misses_the_failback(new_broker, new_cluster):
+    """The salvaged log has another replica, so a new epoch begins at its gap."""
+    main = new_cluster("1+2", overrides={"offsets.topic.num.partitions": "1"}).start()
+    standby = new_broker().start()
+    leader, follower = main.brokers
+    tiering.try_create(leader, "orders", SMALL_SEGMENTS, [[leader.number, follower.number]])
+    until("the leader", lambda: bounds(leader, "orders"))
+    mirror = Mirror(main, standby).create({"replication.factor": "1"})
+    fill(leader, standby)
+    mirror.run("--stop")
+    assert follower.terminate() == 0
+    gap = lose_file(leader)
+
+    def stored(broker) -> bytes | None:
+        with suppress(FileNotFoundError):
+            return b"".join(segment.read_bytes() for segment in broker.segments("orders"))
+
+    back = Mirror(standby, leader, "back").create(code=NEEDS_ATTENTION)
+    assert f"records from offset {gap}" in back.run("--start", "--topics", "orders", code=NEEDS_ATTENTION)
+    back.run("--recover", "--truncate")
+    until_copied(standby, leader, "orders")
+    follower.start()
+    until("all records on the follower", lambda: stored(follower) == stored(standby))
+
+
+@pytest.mark.long
+def test_fails_back_when_both_clusters_have_the_gap(pair):
+    main, standby = pair()
+    filled(main, "orders", 40, SMALL_SEGMENTS)
+    lose_file(main)
+    Mirror(main, standby).create().run("--stop", "--drain")
+    tiering.fill(standby, "orders", 5)
+    back = Mirror(standby, main, "back").create(code=NEEDS_ATTENTION)
+    back.run("--start", "--topics", "orders")
+    until_copied(standby, main, "orders")
+
+
+@pytest.mark.long
+def test_keeps_later_files_when_the_source_has_deleted_them(pair):
+    source, archive = pair()
+    filled(source, "orders", 0, SMALL_SEGMENTS)
+    mirror = Mirror(source, archive).create({"topic.properties.exclude": "retention.ms"})
+    fill(source, archive)
+    tiering.delete_records(source, "orders", 40)
+    later = [file.read_bytes() for file in archive.segments("orders")[2:]]
+    gap = lose_file(archive)
+    assert f"deleted the offsets {gap} to 39" in mirror.until_failed("orders")
+    end = tiering.fill(source, "orders", 5)
+    mirror.run("--recover", "--skip")
+    mirror.until_partition("orders", state="MIRRORING", offset=end)
+    until("the warning", lambda: f"ends at its gap at offset {gap}" in archive.log)
+    kept = sorted(archive.data.glob("*-stray/*.log"))
+    assert [file.read_bytes() for file in kept if int(file.stem) > gap] == later

@@ -1,0 +1,140 @@
+//! Closed logs and their salvage, like `salvage.rs` and `stray.rs` of `ottla-storage`. The real
+//! [`LostMarkers`] decides the transactions.
+//!
+//! Replicas copy the batches that fill a gap, and clients read them. The checks of records treat their
+//! offsets as a gap, and `oracle/markers.rs` checks the effect of the markers.
+
+use std::ops::Range;
+
+use ottla_replica_core::{
+    BatchInfo, EpochEnd,
+    recovery::{Loss, LostMarkers, Outcomes, Substitute},
+};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
+
+use super::{Batch, File, Log, Payload, unplaced};
+use crate::{PlantedFault, env::Env};
+
+/// Number of offsets between two snapshots of the producers.
+const SNAPSHOT_INTERVAL: Offset = 16;
+/// The content of a batch in a gap, and of a marker there whose outcome is a guess.
+const FILLER: u64 = u64::MAX;
+const GUESS: u64 = u64::MAX - 1;
+
+impl Batch {
+    /// True for a batch that has taken the place of a lost one.
+    pub(crate) fn is_filler(&self) -> bool {
+        self.content >= GUESS
+    }
+
+    /// True for such a marker that aborts a transaction of unknown outcome.
+    pub(crate) fn is_guess(&self) -> bool {
+        self.content == GUESS
+    }
+}
+
+impl Log {
+    /// Builds the snapshot that the last checkpoint has stored. Only a loss of files needs it.
+    pub(super) fn keep_outcomes(&mut self) {
+        let end = self.checkpoint.unwrap_or(0) / SNAPSHOT_INTERVAL * SNAPSHOT_INTERVAL;
+        let producers = self.producers_before(end);
+        self.outcomes.get_or_insert(Outcomes { end, producers, stored: Vec::new() });
+        self.producers_before_loss = Some(Box::new(self.producers()));
+    }
+
+    /// Returns the log that has the files: this one, or the closed one for which it stands in.
+    pub(crate) fn files(&self) -> &Self {
+        self.closed.as_deref().unwrap_or(self)
+    }
+
+    /// Opens a closed log without its lost records. Does nothing to an open one.
+    pub(crate) fn salvage(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
+        let Some(files) = self.closed.take() else { return };
+        *self = *files;
+        let mut judgement = self.judge(env);
+        self.open(&judgement, true);
+        self.loss = Some(judgement.salvaged(self.loss, self.end));
+        let known = self.outcomes.take().unwrap_or_default();
+        loop {
+            let mut lost = LostMarkers::new(&self.producers_before(self.start), judgement.gaps.clone());
+            for batch in self.batches.iter().filter(|batch| batch.facts.last_offset >= self.start) {
+                lost.record(&batch.facts, batch.end());
+            }
+            let markers = lost.decide(&known);
+            if !markers.undecided.is_empty() {
+                // The broker refuses this salvage, and the operator removes the earlier files, as the error
+                // says.
+                let former_start = Some(self.start);
+                self.forget(0..judgement.gaps[0].end);
+                self.head = None;
+                self.start = judgement.gaps.remove(0).end;
+                self.files.retain(|file| file.base >= self.start);
+                self.epochs.advance_start(self.remote_start.unwrap_or(self.start));
+                self.loss = Some(Loss::salvaged(self.loss, former_start, self.end));
+                continue;
+            }
+            for (gap, markers) in judgement.gaps.into_iter().zip(markers.by_gap) {
+                let producer = |one: &Substitute| (one.batch.producer_id, one.batch.epoch);
+                self.guessed
+                    .extend(markers.iter().filter(|one| one.is_guess && known.end < gap.end).map(producer));
+                self.fill(tp, gap, if env.has(PlantedFault::SkipSubstitutes) { &[] } else { &markers });
+            }
+            return self.checkpoint_recovery_point();
+        }
+    }
+
+    /// Adds a file with one batch for each offset of `gap`.
+    pub(super) fn fill(&mut self, tp: TopicPartitionId, gap: Range<Offset>, markers: &[Substitute]) {
+        self.files.retain(|file| file.base != gap.start);
+        self.files.push(File { base: gap.start, end: gap.end, is_torn: false });
+        for offset in gap {
+            let marker = markers.iter().find(|one| one.batch.base_offset == offset);
+            let empty = BatchInfo {
+                base_offset: offset,
+                last_offset: offset,
+                ..unplaced((-1, -1, -1), 1, Millis(-1))
+            };
+            let facts = marker.map_or(empty, |one| one.batch);
+            let is_guess = self.guessed.contains(&(facts.producer_id, facts.epoch))
+                || marker.is_some_and(|one| one.is_guess && self.remote_start.is_some());
+            self.batches.push(Batch {
+                facts,
+                tp,
+                leader_epoch: self.epochs.epoch_of(offset).unwrap_or(-1),
+                content: if is_guess { GUESS } else { FILLER },
+                payload: marker.map_or(Payload::Values(Vec::new()), |one| Payload::End(one.end)).into(),
+            });
+        }
+        self.files.sort_by_key(|file| file.base);
+        self.batches.sort_by_key(|batch| batch.facts.base_offset);
+    }
+
+    /// Gives the batches from `from` on another epoch, and syncs them.
+    pub(crate) fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) {
+        let later = self.batches.iter_mut().filter(|batch| batch.facts.base_offset >= from);
+        later.for_each(|batch| batch.leader_epoch = epoch);
+        self.epochs.truncate_to(from);
+        self.epochs.assign(epoch, from);
+        self.sync_to(self.end);
+        self.checkpoint_recovery_point();
+    }
+
+    /// Keeps the healthy batches in a `-stray` directory, before the log starts over.
+    pub(crate) fn set_aside(&mut self) {
+        let files = self.files();
+        let end_offset = files.files.last().map_or(files.start, |last| last.end);
+        let epoch = files.epochs.epoch_of(end_offset - 1).unwrap_or(-1);
+        let mut batches = files.read(files.start, end_offset, usize::MAX);
+        batches.retain(|batch| !files.damage.contains_key(&batch.facts.last_offset));
+        self.kept = [files.kept.clone(), batches].concat();
+        self.old_end = Some(EpochEnd { epoch, end_offset });
+        self.loss = Some(Loss::End);
+    }
+
+    /// Ends a refill. The old log is deleted if the new one has replaced it.
+    pub(crate) fn end_refill(&mut self, is_replaced: bool) {
+        self.sync_to(self.end);
+        self.old_end = None;
+        self.kept.retain(|_| !is_replaced);
+    }
+}

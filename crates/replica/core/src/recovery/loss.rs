@@ -1,0 +1,144 @@
+//! The ways in which a replica can lack records that it had synced (docs/adr/0081).
+
+use bytes::{Buf, BufMut};
+use ottla_types::Offset;
+
+/// The reason why a replica is broken. It stays so until it has caught up with a leader, or is elected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Only the oldest segments are gone, as after an operator has deleted them to free space.
+    Start {
+        /// The first offset on disk before the loss.
+        former_start: Offset,
+    },
+    /// The log is a true prefix of the partition, as on a new disk or during a refill.
+    End,
+    /// The files contradict their checkpoint. They stay unchanged, and an empty log stands in for them.
+    Closed {
+        /// The offset after the last batch in the files.
+        end: Offset,
+        /// The number of offsets that are missing between the files.
+        missing: Offset,
+    },
+    /// An operator has given up the missing records, and empty batches have taken their place.
+    Salvaged {
+        /// The first offset on disk before the loss, if the oldest segments are gone, too.
+        former_start: Option<Offset>,
+        /// The first offset at which the log may differ from those of other replicas.
+        gap: Offset,
+    },
+}
+
+impl Loss {
+    /// Combines the stored loss with the one that a start has found, for a log that begins at `log_start`.
+    pub fn merge(stored: Option<Self>, found: Option<Self>, log_start: Offset) -> Option<Self> {
+        match (stored, found) {
+            (None | Some(Self::Closed { .. }), _) | (_, Some(Self::Closed { .. })) => found,
+            // A log that lacks both its start and its end is no prefix of the partition.
+            (Some(Self::End), Some(Self::Start { former_start }))
+            | (Some(Self::Start { former_start }), Some(Self::End)) => {
+                Some(Self::salvaged(None, Some(former_start), Offset::MAX))
+            }
+            (Some(Self::Salvaged { .. } | Self::End), _) => stored,
+            // The loss is over if the operator has put all files back.
+            (Some(Self::Start { former_start }), _) if log_start <= former_start => None,
+            (Some(Self::Start { .. }), _) => stored,
+        }
+    }
+
+    /// Returns the loss of a log after an operator has given up records from `gap` on.
+    pub fn salvaged(earlier: Option<Self>, former_start: Option<Offset>, gap: Offset) -> Self {
+        let former_start = earlier.and_then(Self::former_start).or(former_start);
+        Self::Salvaged { former_start, gap: earlier.and_then(Self::gap).map_or(gap, |first| first.min(gap)) }
+    }
+
+    /// Returns the former first offset on disk, if the oldest segments are gone.
+    pub fn former_start(self) -> Option<Offset> {
+        match self {
+            Self::Start { former_start } => Some(former_start),
+            Self::Salvaged { former_start, .. } => former_start,
+            Self::End | Self::Closed { .. } => None,
+        }
+    }
+
+    /// Returns the first offset that a salvage has given up.
+    pub fn gap(self) -> Option<Offset> {
+        if let Self::Salvaged { gap, .. } = self { Some(gap) } else { None }
+    }
+
+    /// True if the log is closed.
+    pub fn is_closed(self) -> bool {
+        matches!(self, Self::Closed { .. })
+    }
+
+    /// True if the replica must withdraw, so that not even Kafka's controllers elect it. The only replica of
+    /// a partition has nothing to wait for, unless its log is closed.
+    pub fn must_withdraw(self, replicas: usize) -> bool {
+        self.is_closed() || (self == Self::End && replicas > 1)
+    }
+
+    /// Appends the encoding for the index store and for heartbeats.
+    pub fn write(loss: Option<Self>, out: &mut Vec<u8>) {
+        let (kind, first, second) = match loss {
+            None => (0, -1, -1),
+            Some(Self::Start { former_start }) => (1, former_start, -1),
+            Some(Self::End) => (2, -1, -1),
+            Some(Self::Closed { end, missing }) => (3, end, missing),
+            Some(Self::Salvaged { former_start, gap }) => (4, former_start.unwrap_or(-1), gap),
+        };
+        out.put_u8(kind);
+        out.put_i64(first);
+        out.put_i64(second);
+    }
+
+    /// Reads the encoding of [`write`](Self::write) from the front of `bytes`. `None` if it is invalid.
+    pub fn read(bytes: &mut &[u8]) -> Option<Option<Self>> {
+        let kind = bytes.try_get_u8().ok()?;
+        let first = bytes.try_get_i64().ok()?;
+        let second = bytes.try_get_i64().ok()?;
+        Some(match kind {
+            0 => None,
+            1 => Some(Self::Start { former_start: first }),
+            2 => Some(Self::End),
+            3 => Some(Self::Closed { end: first, missing: second }),
+            4 => Some(Self::Salvaged { former_start: (first >= 0).then_some(first), gap: second }),
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Option<Loss> = Some(Loss::Start { former_start: 5 });
+    const CLOSED: Option<Loss> = Some(Loss::Closed { end: 30, missing: 10 });
+    const SALVAGED: Option<Loss> = Some(Loss::Salvaged { former_start: Some(0), gap: 10 });
+
+    #[test]
+    fn ends_a_loss_only_when_its_files_are_back() {
+        assert_eq!([5, 6].map(|log_start| Loss::merge(START, None, log_start)), [None, START]);
+        assert_eq!(Loss::merge(CLOSED, None, 0), None);
+        assert_eq!(Loss::merge(START, Some(Loss::End), 10).and_then(Loss::former_start), Some(5));
+        for stored in [Some(Loss::End), SALVAGED] {
+            assert_eq!(Loss::merge(stored, None, 10), stored);
+            assert!(Loss::merge(stored, START, 10).and_then(Loss::gap).is_some(), "it is no prefix");
+            assert_eq!(Loss::merge(stored, CLOSED, 0), CLOSED);
+        }
+    }
+
+    #[test]
+    fn keeps_the_first_gap_when_a_log_is_salvaged_twice() {
+        assert_eq!(Some(Loss::salvaged(SALVAGED, None, 15)), SALVAGED);
+    }
+
+    #[test]
+    fn decodes_its_encoding() {
+        for loss in [None, START, Some(Loss::End), CLOSED, SALVAGED] {
+            let mut bytes = Vec::new();
+            Loss::write(loss, &mut bytes);
+            assert_eq!(Loss::read(&mut &bytes[..]), Some(loss));
+            assert_eq!(Loss::read(&mut &bytes[..16]), None);
+        }
+    }
+}

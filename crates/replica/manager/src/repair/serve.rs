@@ -1,0 +1,29 @@
+//! Answers the Fetch requests of other replicas that repair their logs.
+
+use ottla_net::{Part, blocking::block_in_place};
+use ottla_storage::ReadError;
+use ottla_types::{ErrorCode, Offset};
+
+use crate::{DiskState, Fetched, Replica};
+
+impl Replica {
+    /// Completes the response for a repair. Syncs its batches, because the damaged replica may give up its
+    /// own copies next. Adds batches that no leader has confirmed, if the response has no others.
+    pub fn serve_repair(&self, from: Offset, max_bytes: usize, fetched: &mut Fetched) {
+        let is_usable = !self.is_offline() && self.disk_state() == DiskState::Answers;
+        let end = fetched.end;
+        if end > self.place().reader.recovery_point() {
+            let sync = || self.read_log(|log| log.sync_up_to(end).map_err(ReadError::Fault));
+            // Unsynced batches still replace damaged ones, but no replica starts over from a stale source.
+            fetched.view.is_stale |= !is_usable || block_in_place(sync).is_err();
+        }
+        if !is_usable || !fetched.view.may_have_unconfirmed(from) {
+            return;
+        }
+        let read = || self.read_log(|log| Ok(log.read_unconfirmed(from, max_bytes)));
+        if let Ok(Some(batches)) = block_in_place(read) {
+            *fetched = Fetched { bytes: batches.len(), ..Fetched::empty(fetched.view, ErrorCode::NONE) };
+            fetched.records.push(Part::Bytes(batches));
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! `ottla storage salvage`: gives up missing and damaged records with the operator's consent (docs/adr/0081).
+
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+    sync::Arc,
+};
+
+use anyhow::{Result, anyhow, ensure};
+use ottla_storage::{Collect, Loader, Log, Loss, Salvage};
+use ottla_types::{Clock, TopicPartition, UNCLEAN_ELECTION_COMMAND};
+
+use super::check::{verify_all, with_logs};
+use crate::cli::SalvageArgs;
+
+/// Runs the command. The exit code is 1 if a log still needs a salvage.
+pub fn run(args: &SalvageArgs, clock: Arc<dyn Clock>) -> ExitCode {
+    with_logs(&args.dir, clock, |logs, mut problems| {
+        for name in &args.partitions {
+            let exists = logs.iter().any(|log| log.partition().to_string() == *name);
+            ensure!(exists, "{} has no log named {name} that can be opened", args.dir.display());
+        }
+        let mut session = Session { args, salvaged: 0, declined: 0 };
+        let is_chosen = |log: &&mut Log| {
+            args.partitions.is_empty() || args.partitions.contains(&log.partition().to_string())
+        };
+        for log in logs.iter_mut().filter(is_chosen) {
+            let name = log.partition().clone();
+            session.salvage(log, &mut problems).map_err(|error| anyhow!("Cannot salvage {name}: {error}"))?;
+        }
+        problems.iter().try_for_each(|problem| writeln!(io::stdout(), "{problem}"))?;
+        let summary = match session.salvaged {
+            0 => "Nothing was salvaged".to_owned(),
+            _ => format!(
+                "The salvage is complete. Start the broker now, which reports the loss once more. If another replica \
+                 leads, it replaces the salvaged log. If the partition stays without a leader, \
+                 `{UNCLEAN_ELECTION_COMMAND}` elects the salvaged log. In a replicated partition, consumers may then \
+                 read again from the first lost offset"
+            ),
+        };
+        writeln!(io::stdout(), "{summary}")?;
+        Ok(problems.is_empty() && session.declined == 0)
+    })
+}
+
+/// The answers of the operator so far.
+struct Session<'a> {
+    args: &'a SalvageArgs,
+    salvaged: usize,
+    declined: usize,
+}
+
+impl Session<'_> {
+    /// Opens a log that is closed, and then cuts out its damage.
+    fn salvage(&mut self, log: &mut Log, problems: &mut Vec<String>) -> Result<()> {
+        let name = log.partition().clone();
+        let is_named = !self.args.partitions.is_empty();
+        if log.is_closed() {
+            let opened = Collect::default();
+            log.salvage(opened.begin(&name, log.topic_id()), &mut |price| self.agrees(&name, price))?;
+            opened.into_logs().into_iter().for_each(|opened| *log = opened);
+        } else if log.loss() == Some(Loss::End) && is_named && self.agrees(&name, &Salvage::default()) {
+            // The replica then no longer withdraws, so that Kafka's controllers can elect it.
+            log.set_loss(Some(Loss::salvaged(None, None, log.log_end())))?;
+        }
+        verify_all(std::slice::from_ref(log), problems)?;
+        for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {
+            log.cut_out(ranges, &mut |price| self.agrees(&name, price))?;
+        }
+        Ok(())
+    }
+
+    fn agrees(&mut self, name: &TopicPartition, price: &Salvage) -> bool {
+        let shown = writeln!(io::stdout(), "{name}: the salvage {price}");
+        let agrees = shown.and_then(|()| if self.args.yes { Ok(true) } else { ask() }).unwrap_or(false);
+        *(if agrees { &mut self.salvaged } else { &mut self.declined }) += 1;
+        agrees
+    }
+}
+
+fn ask() -> io::Result<bool> {
+    write!(io::stderr(), "This cannot be undone. Continue? [y/N] ")?;
+    let mut answer = String::new();
+    if io::stdin().read_line(&mut answer)? == 0 {
+        writeln!(io::stderr(), "no answer. In a script, use --yes")?;
+    }
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
