@@ -114,7 +114,7 @@ impl Log {
     }
 
     /// Moves all segments into an [`OldLog`], and returns its path if they have any bytes. The caller must
-    /// let the log start over next. A failed call can be repeated.
+    /// truncate the whole log next. A failed call can be repeated.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails, or has no room for a second log of this size.

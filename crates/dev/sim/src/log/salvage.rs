@@ -119,7 +119,7 @@ impl Log {
         self.checkpoint_recovery_point();
     }
 
-    /// Keeps the healthy batches in a `-stray` directory, before the log starts over.
+    /// Keeps the healthy batches in a `-stray` directory, before the log is replicated again.
     pub(crate) fn set_aside(&mut self) {
         let files = self.files();
         let end_offset = files.files.last().map_or(files.start, |last| last.end);

@@ -14,7 +14,7 @@ impl Replica {
         let end = fetched.end;
         if end > self.place().reader.recovery_point() {
             let sync = || self.read_log(|log| log.sync_up_to(end).map_err(ReadError::Fault));
-            // Unsynced batches still replace damaged ones, but no replica starts over from a stale source.
+            // Unsynced batches still replace damaged ones, but no replica is refilled from a stale source.
             fetched.view.is_stale |= !is_usable || block_in_place(sync).is_err();
         }
         if !is_usable || !fetched.view.may_have_unconfirmed(from) {

@@ -192,7 +192,7 @@ impl Run {
             self.check_salvage(&disk);
         }
         if !matches!(outcome, Outcome::Opens(_)) {
-            // The model knows no empty batches, so the log starts over, as in a refill.
+            // The model knows no empty batches, so the whole log is truncated, as in a refill.
             self.step(&Step::StartAt(self.model.log_end));
         }
         self.log().set_loss(None).expect("stores");
