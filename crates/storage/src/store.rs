@@ -20,7 +20,7 @@ use std::{
     },
 };
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
     ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
@@ -29,6 +29,7 @@ use rocksdb::{
 use crate::{
     fault::Fault,
     space::{is_cramped, space},
+    text::{sync_data_if_there, sync_path},
 };
 
 /// Marker file in the directory of a store with unreadable data. The next start replaces the store.
@@ -78,8 +79,8 @@ struct Inner {
     db: RwLock<Option<DB>>,
     /// True if a write failed because the disk was full.
     refuses_writes: AtomicBool,
-    /// True if the last write has failed, for any reason.
-    has_failed_write: AtomicBool,
+    /// The newest write-ahead log whose name is synced. Locked during [`Store::sync`].
+    synced_name: Mutex<Option<PathBuf>>,
     /// True if the store was opened on a full disk. Its compactions would fail there, and stop all writes.
     is_cramped: AtomicBool,
     path: PathBuf,
@@ -106,7 +107,7 @@ impl Store {
         let inner = Inner {
             db: RwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
-            has_failed_write: AtomicBool::new(false),
+            synced_name: Mutex::default(),
             is_cramped: AtomicBool::new(is_cramped),
             path: path.to_path_buf(),
             syncs: AtomicUsize::new(0),
@@ -159,15 +160,22 @@ impl Store {
         Ok(pair.map(|(key, value)| (key.into_vec(), value.into_vec())))
     }
 
-    /// Syncs all earlier changes, so that they survive a power cut.
+    /// Syncs all earlier changes, so that they survive a power cut. Other threads can write meanwhile.
     pub fn sync(&self) -> Result<(), Fault> {
-        let Inner { has_failed_write, refuses_writes, .. } = &*self.inner;
-        if has_failed_write.load(Ordering::Acquire) || refuses_writes.load(Ordering::Acquire) {
-            // Debian's RocksDB has assertions, and a plain sync would now abort the process.
-            return self.changes().commit_synced();
+        // RocksDB has such a call, but Debian's build aborts the process if a write fails beside it.
+        let Inner { path, synced_name, syncs, .. } = &*self.inner;
+        let mut synced_name = synced_name.lock();
+        syncs.fetch_add(1, Ordering::Relaxed);
+        let logs = write_ahead_logs(path).map_err(Fault::io("list", path))?;
+        // RocksDB deletes a log only after it has synced the tables with its contents.
+        logs.iter().try_for_each(|log| sync_data_if_there(log))?;
+        let newest = logs.into_iter().max();
+        if newest != *synced_name {
+            sync_path(path)?;
+            *synced_name = newest;
         }
-        self.inner.syncs.fetch_add(1, Ordering::Relaxed);
-        self.with(|db| db.flush_wal(true))
+        // Linux reports a failed write-back only once. If a synced write got the error, this write gets it.
+        self.changes().commit()
     }
 
     /// Begins a set of changes. They are written all together or not at all.
@@ -306,15 +314,20 @@ fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB,
     }
 }
 
+/// Returns the write-ahead logs of the store at `path`.
+fn write_ahead_logs(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files =
+        std::fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|file| file.extension().is_some_and(|kind| kind == "log"));
+    Ok(files)
+}
+
 /// Writes the logs again in place, and syncs them. A sync alone would skip the pages of a failed sync.
 fn rewrite_write_ahead_logs(path: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(path)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|kind| kind == "log") {
-            let mut file = std::fs::File::options().write(true).open(&path)?;
-            io::Write::write_all(&mut file, &std::fs::read(&path)?)?;
-            file.sync_data()?;
-        }
+    for path in write_ahead_logs(path)? {
+        let mut file = std::fs::File::options().write(true).open(&path)?;
+        io::Write::write_all(&mut file, &std::fs::read(&path)?)?;
+        file.sync_data()?;
     }
     Ok(())
 }
@@ -389,11 +402,7 @@ impl Changes<'_> {
         if self.incomplete {
             return Err(store.disk_full());
         }
-        store.with(|db| {
-            let written = db.write_opt(self.batch, &options);
-            store.inner.has_failed_write.store(written.is_err(), Ordering::Release);
-            written
-        })
+        store.with(|db| db.write_opt(self.batch, &options))
     }
 }
 

@@ -184,6 +184,37 @@ fn child_fills_the_disk_of_the_store() {
     }
 }
 
+#[test]
+fn store_syncs_beside_a_write_that_fills_a_small_disk() {
+    on_a_small_disk("child_syncs_while_a_write_fails", 24);
+}
+
+/// Runs in the child process. Debian's RocksDB has assertions, which used to end it (OT-7).
+#[test]
+fn child_syncs_while_a_write_fails() {
+    let Some(path) = std::env::var_os(DISK) else { return };
+    let path = Path::new(&path);
+    meta().format(path).expect("formats");
+    let dir = open(path);
+    let write = || {
+        let mut changes = dir.store().changes();
+        changes.put(Family::Raft, b"key", &[7; 50_000]);
+        changes.commit()
+    };
+    for _ in 0..20 {
+        write().expect("there is room");
+        fill_with_zeros(path);
+        std::thread::scope(|threads| {
+            let writer = threads.spawn(|| while !full(write()) {});
+            while !writer.is_finished() {
+                let synced = dir.store().sync();
+                assert!(synced.is_ok() || full(synced));
+            }
+        });
+        fs::remove_file(path.join("other")).expect("removes");
+    }
+}
+
 /// Fills the disk with another file.
 fn fill_with_zeros(path: &Path) {
     let other = fs::File::create(path.join("other")).expect("creates");
