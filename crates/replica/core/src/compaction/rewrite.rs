@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use ottla_records::{BatchError, BatchFilter, BatchHeader, Choice, RecordView, kept_bits, write_empty};
-use ottla_types::{Millis, Offset, ProducerEpoch, ProducerId};
+use ottla_types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
 use super::{KeyHash, OffsetMap, transactions::Transactions};
 use crate::{AbortedTransaction, Marker, ProducerTable, producers::reset_limit};
@@ -99,6 +99,8 @@ pub struct Cleaning {
     has_unread: bool,
     /// See [`keep_deletions`](Self::keep_deletions).
     keeps_deletions: bool,
+    /// The leader epoch of the last batch that [`clean`](Self::clean) has seen.
+    epoch: Option<LeaderEpoch>,
 }
 
 /// Returns `None` if a batch has a record beyond the limit.
@@ -126,6 +128,7 @@ impl Cleaning {
             stats,
             has_unread: false,
             keeps_deletions: false,
+            epoch: None,
         }
     }
 
@@ -203,10 +206,14 @@ impl Cleaning {
     /// segments. The keys stay known.
     pub fn rewind(&mut self) {
         self.cleaned = Transactions::new(self.facts.aborted.clone());
+        self.epoch = None;
     }
 
     /// Keeps all later tombstones and markers. Records that they refer to may still exist: in a segment that
     /// the cleaning skips, or on a replica that is not in sync.
+    ///
+    /// The first header of each leader epoch stays, too. A replica that copies this log learns the epochs
+    /// from it, and must later tell the absent replica where their logs diverge (KIP-101).
     pub fn keep_deletions(&mut self) {
         self.keeps_deletions = true;
     }
@@ -225,6 +232,8 @@ impl Cleaning {
         let now = self.facts.now.0;
         self.stats.records_read += u64::from(header.records_count.unsigned_abs());
         let may_remove = !self.keeps_deletions;
+        let epoch = header.partition_leader_epoch;
+        let keeps_header = self.epoch.replace(epoch) != Some(epoch) && self.keeps_deletions;
         let past_horizon = may_remove && header.delete_horizon().is_some_and(|horizon| horizon <= now);
         let obsolete_marker =
             may_remove && header.is_control() && self.is_obsolete_marker(header, payload)?;
@@ -234,7 +243,7 @@ impl Cleaning {
             header.is_transactional() && self.cleaned.is_aborted(header.producer_id, header.last_offset())
         };
         if discard {
-            return Ok(self.without_records(header, out));
+            return Ok(self.without_records(header, keeps_header, out));
         }
         let Self { map, filter, stats, has_unread, .. } = self;
         let hasher = map.hasher();
@@ -262,7 +271,7 @@ impl Cleaning {
         };
         stats.records_kept += u64::from(choice.kept.unsigned_abs());
         if choice.kept == 0 {
-            return Ok(self.without_records(header, out));
+            return Ok(self.without_records(header, keeps_header, out));
         }
         let needs_horizon = (choice.has_tombstone || obsolete_marker) && header.delete_horizon().is_none();
         if choice.removed == 0 && !needs_horizon {
@@ -272,16 +281,16 @@ impl Cleaning {
         filter.write(header, payload, limit, horizon, out).map(BatchOutcome::Rewritten)
     }
 
-    /// Removes a batch of which no record stays. Keeps its header if the batch is the producer's last one, or
-    /// ends at the high watermark.
-    fn without_records(&self, header: &BatchHeader, out: &mut Vec<u8>) -> BatchOutcome {
+    /// Removes a batch of which no record stays. Keeps its header on request, if the batch is the producer's
+    /// last one, or if it ends at the high watermark.
+    fn without_records(&self, header: &BatchHeader, keeps_header: bool, out: &mut Vec<u8>) -> BatchOutcome {
         let last =
             if header.has_producer_id() { self.facts.last_records.get(&header.producer_id) } else { None };
         let is_last = last.is_some_and(|last| match last.offset {
             Some(offset) => header.last_offset() == offset,
             None => header.is_control() && header.producer_epoch == last.epoch,
         });
-        if is_last || header.next_offset() == self.facts.high_watermark {
+        if keeps_header || is_last || header.next_offset() == self.facts.high_watermark {
             BatchOutcome::Rewritten(write_empty(header, out))
         } else {
             BatchOutcome::Removed

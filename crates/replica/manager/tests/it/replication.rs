@@ -132,8 +132,11 @@ async fn copies_a_compacted_log_to_a_new_follower() {
     }
     assert_eq!(Ticket::wait_all(&tickets, HANGS).await, [ErrorCode::NONE; 100]);
     leader.compact_logs();
-    let first = replica.batches(0).next().expect("a batch").expect("sound").header.base_offset;
-    assert!(first > 50);
+    let mut headers = replica.batches(0).map(|batch| batch.expect("sound").header);
+    let [epoch_start, first] = [(); 2].map(|()| headers.next().expect("a batch"));
+    assert_eq!((epoch_start.base_offset, epoch_start.records_count), (0, 0));
+    assert!(first.base_offset > 50);
+    drop(headers);
     drop((leader, replica));
     cluster.cut(2, 1, false);
     cluster.in_step(0).await;

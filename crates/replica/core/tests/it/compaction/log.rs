@@ -21,6 +21,7 @@ pub(crate) struct Log {
     pub(crate) table: ProducerTable,
     pub(crate) end: Offset,
     pub(crate) lacks_a_replica: bool,
+    pub(crate) leader_epoch: i32,
     sequences: HashMap<i64, i32>,
 }
 
@@ -39,7 +40,8 @@ impl Log {
         let sequence = self.sequences.entry(producer).or_default();
         let by = Producer { id: producer, epoch: 0, base_sequence: *sequence };
         *sequence += records.len() as i32;
-        let mut builder = BatchBuilder::new(self.end).compression(codec, None);
+        let mut builder =
+            BatchBuilder::new(self.end).leader_epoch(self.leader_epoch).compression(codec, None);
         if producer > 0 {
             builder = builder.producer(by).transactional(true);
         }
@@ -59,7 +61,11 @@ impl Log {
 
     pub(crate) fn write_marker(&mut self, id: i64, epoch: i16, commit: bool) {
         let by = Producer { id, epoch, base_sequence: -1 };
-        let mut builder = BatchBuilder::new(self.end).producer(by).transactional(true).control(true);
+        let mut builder = BatchBuilder::new(self.end)
+            .leader_epoch(self.leader_epoch)
+            .producer(by)
+            .transactional(true)
+            .control(true);
         builder.append(5, Some(&[0, 0, 0, u8::from(commit)]), Some(&[0; 6]), &[]);
         let marker = if commit { Marker::Commit } else { Marker::Abort };
         self.add(&builder.build(), Some(TransactionEnd { marker, coordinator_epoch: 0 }));

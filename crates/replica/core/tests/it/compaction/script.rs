@@ -67,6 +67,10 @@ impl Runner for Script {
             "abort" => log.end_transaction(number("producer", 0)?, false),
             // reset below=<producer id>    The last marker of a mirror's switch (docs/formats.md).
             "reset" => log.write_marker((0x4f40 << 48) + number("below", 0)?, i16::MAX, false),
+            "elect" => {
+                log.leader_epoch += 1;
+                return Ok(String::new());
+            }
             // replica-leaves, replica-returns
             "replica-leaves" | "replica-returns" => log.lacks_a_replica = command.name == "replica-leaves",
             // clean [now=0] [keys=100] [end=<log end>]    Prints the log.
