@@ -95,10 +95,13 @@ impl Disk {
 
     /// Recovers all logs at a start. Returns the broker epoch of the last process if it stopped cleanly, and
     /// no log has lost records since.
-    pub(crate) fn recover(&mut self, env: &Env<'_>) -> Option<i64> {
+    pub(crate) fn recover(&mut self, env: &mut Env<'_>) -> Option<i64> {
         self.failed_dir = None;
         let clean = self.clean.take();
-        self.logs.values_mut().for_each(|log| log.recover(env, clean.is_none()));
+        for (tp, log) in &mut self.logs {
+            log.recover(env, clean.is_none());
+            log.salvage_if_asked(env, *tp);
+        }
         if self.logs.values().all(|log| log.loss.is_none()) { clean } else { None }
     }
 

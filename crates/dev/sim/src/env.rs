@@ -10,7 +10,7 @@ use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId
 use crate::{
     PlantedFault,
     holding::{Confirmation, Holding},
-    log::{Batch, Entry},
+    log::{Batch, Entry, Log},
     message::Message,
     mirroring::MirrorEvent,
     rng::Rng,
@@ -26,7 +26,7 @@ pub(crate) type Addr = i32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Risk {
     UncleanElection,
-    /// An unclean election for a partition that waits for lost files or a dead broker.
+    /// An unclean election for a partition that has a reason to wait (see `oracle/waits.rs`).
     EndOfWait,
 }
 
@@ -47,6 +47,8 @@ pub(crate) enum Note {
     Repairs { copied: Copied },
     /// A damaged replica gave up all its records.
     StartedOver { tp: TopicPartitionId },
+    /// A salvage has filled these gaps, and has left this log.
+    Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>> },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.

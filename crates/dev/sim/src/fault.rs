@@ -148,14 +148,18 @@ faults! {
     HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
     /// A leader still knows the batches that were in its lost files.
     RememberLostBatches = "remember-lost-batches", by "duplicate-is-stored", with [single, loses_files];
-    /// A start writes no substitutes for the markers in a hole.
-    SkipSubstitutes = "skip-substitutes", by "holes-keep-outcomes", with [single, transactions, loses_files];
+    /// A salvage writes no substitutes for the markers in a gap.
+    SkipSubstitutes = "skip-substitutes", by "salvage-keeps-outcomes", with [single, transactions, loses_files];
+    /// Compaction removes tombstones and markers that a replica outside the ISR has not received.
+    ForgetDeletions = "forget-deletions", by "compaction-keeps-last-values", with [compacts, modern_groups];
+    /// Brokers report each log without a leader as broken, so that no automatic election is possible.
+    ReportBroken = "report-broken", by "replicas-recover", with [blackouts, loses_files];
     /// A voter with a new disk votes before it has caught up.
     WipedVoterVotes = "wiped-voter-votes", by "one-controller-per-term", with [replaces_disks];
     /// Reads do not verify the stored batches.
     ServeDamage = "serve-damage", by "consumed-is-committed", with [rots];
     /// A damaged replica starts over without its withdrawal.
-    StartOverInSync = "start-over-in-sync", by "in-sync-have-all", with [rots];
+    StartOverInSync = "start-over-in-sync", by "in-sync-have-all", with [rots, compacts];
     /// A coordinator tells a member its assignment before the records are replicated.
     AssignBeforeDurable = "assign-before-durable", by "one-owner", with [modern_groups, stormy];
     /// Each heartbeat of a consumer says that the member has given up its partitions.

@@ -14,6 +14,7 @@
 //!   They also read the copies of transactions.
 //! - Topics are tiered (`broker/tiers.rs`). The bucket and the log of remote segments are stand-ins.
 //! - The continuous balancer runs (`balancer.rs`). Brokers join, get cordoned and die for good.
+//! - Replicas compact the topics of groups and transactions with the real cleaner (`log/compaction.rs`).
 //! - Brokers have racks, or two log dirs (`broker/dirs.rs`).
 //! - Brokers that are cut off step aside, and leaders hand over (`broker/standing.rs`).
 //!
@@ -123,6 +124,8 @@ pub struct Report {
     pub repairs: usize,
     /// Number of damaged replicas that started over.
     pub starts_over: usize,
+    /// Number of batches that compaction has rewritten or removed.
+    pub compacted: usize,
     /// Number of committed transactions.
     pub transactions: usize,
     /// Number of checked moves of a partition or active task between members of modern groups.
@@ -249,6 +252,7 @@ fn report(worlds: &[World], mirrors: MirrorCounts) -> Report {
         recoveries: sum(|it| it.recoveries),
         repairs: oracle.repairs,
         starts_over: oracle.starts_over,
+        compacted: sum(|it| it.compacted),
         transactions: sum(|it| it.transactions.committed()),
         handovers: oracle.ownership.handovers,
         upgrades: oracle.groups.upgrades,

@@ -3,6 +3,7 @@
 //! The log knows which batches the disk really holds. Only the oracle and the faults use that knowledge. The
 //! broker has its recovery point, which may be wrong.
 
+mod compaction;
 mod damage;
 mod faults;
 mod recovery;
@@ -23,6 +24,7 @@ use ottla_replica_core::{
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
+pub(crate) use compaction::Stored;
 pub(crate) use damage::Damage;
 
 /// Number of records after which a new segment begins.
@@ -56,9 +58,15 @@ pub(crate) struct Batch {
     /// Unique to each batch of a client. A retry has the same number.
     pub(crate) content: u64,
     pub(crate) payload: Arc<Payload>,
+    pub(crate) stored: Stored,
 }
 
 impl Batch {
+    /// Returns a batch that no leader has appended yet.
+    pub(crate) fn new(facts: BatchInfo, tp: TopicPartitionId, content: u64, payload: Arc<Payload>) -> Self {
+        Self { facts, tp, leader_epoch: -1, content, payload, stored: Stored::Whole }
+    }
+
     /// Returns the end of a transaction, if this is a marker.
     pub(crate) fn end(&self) -> Option<TransactionEnd> {
         if let Payload::End(end) = &*self.payload { Some(*end) } else { None }
@@ -141,6 +149,10 @@ pub(crate) struct Log {
     pub(crate) old_end: Option<EpochEnd>,
     /// True once the log has passed a scrub for a move.
     pub(crate) is_scrubbed: bool,
+    /// True if the operator has asked for a salvage, which the next start performs.
+    has_consent: bool,
+    /// The end of the last compaction.
+    pub(crate) cleaned_to: Offset,
     /// `replication-offset-checkpoint`.
     high_watermark: Offset,
 }
@@ -153,7 +165,9 @@ impl Log {
     /// Returns the records from `from` on that can be read from the local log start without a gap.
     pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, Entry)> {
         let entries = (self.start..self.end).map_while(|offset| Some((offset, self.entry(offset)?)));
-        entries.filter(|(offset, _)| *offset >= from).collect()
+        let is_stored =
+            |offset| self.batch_at(offset).is_some_and(|it| it.stored_offsets().contains(&offset));
+        entries.filter(|(offset, _)| *offset >= from && is_stored(*offset)).collect()
     }
 
     pub(crate) fn end(&self) -> Offset {
@@ -191,10 +205,14 @@ impl Log {
 
     pub(crate) fn append(&mut self, batch: Batch) {
         assert!(batch.facts.base_offset >= self.end, "batches are appended at the log end");
-        self.epochs.assign(batch.leader_epoch, batch.facts.base_offset);
+        if !batch.is_removed() {
+            self.epochs.assign(batch.leader_epoch, batch.facts.base_offset);
+        }
+        // A follower never sees a removed batch, so it cannot begin a file after one.
+        let is_in_gap = self.batches.last().is_some_and(Batch::is_removed);
         let base = self.end;
         let end = batch.facts.last_offset + 1;
-        match self.files.last_mut().filter(|file| file.end - file.base < SEGMENT_RECORDS) {
+        match self.files.last_mut().filter(|file| is_in_gap || file.end - file.base < SEGMENT_RECORDS) {
             Some(file) => file.end = end,
             None => self.files.push(File { base, end, is_torn: false }),
         }
@@ -262,6 +280,7 @@ impl Log {
         self.recovery_point = self.recovery_point.min(offset);
         self.checkpoint_recovery_point();
         self.high_watermark = self.high_watermark.min(offset);
+        self.cleaned_to = self.cleaned_to.min(offset);
         self.epochs.truncate_to(offset);
     }
 
@@ -298,6 +317,14 @@ impl Log {
         below.take(most).cloned().collect()
     }
 
+    /// Like [`read`](Self::read), but batches that compaction has removed do not count, and none is last.
+    pub(crate) fn read_stored(&self, from: Offset, bound: Offset, most: usize) -> Vec<Batch> {
+        let first = self.batches.partition_point(|batch| batch.facts.last_offset < from);
+        let below = self.batches[first..].iter().take_while(|batch| batch.facts.last_offset < bound);
+        let last = below.enumerate().filter(|(_, batch)| !batch.is_removed()).take(most).last();
+        self.read(from, bound, last.map_or(0, |(at, _)| at + 1))
+    }
+
     pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
         self.batch_at(offset)?.entry(offset)
     }
@@ -314,8 +341,9 @@ impl Log {
 
     fn producers_before(&self, end: Offset) -> ProducerTable {
         let (from, mut producers) = self.head.clone().unwrap_or_default();
-        for batch in self.batches.iter().filter(|batch| (from..end).contains(&batch.facts.base_offset)) {
-            match batch.end() {
+        let stored = self.batches.iter().filter(|batch| !batch.is_removed());
+        for batch in stored.filter(|batch| (from..end).contains(&batch.facts.base_offset)) {
+            match batch.stored_end() {
                 Some(end) => drop(producers.record_end(&batch.facts, end, batch.facts.max_timestamp)),
                 None => producers.record(&batch.facts, batch.facts.max_timestamp),
             }

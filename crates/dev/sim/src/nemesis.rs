@@ -2,6 +2,7 @@
 //! mostly network faults.
 
 mod brokers;
+mod cleaners;
 mod gray;
 mod majority;
 mod rot;
@@ -19,7 +20,7 @@ use crate::{
 
 pub(crate) use majority::admit_change;
 use majority::is_dispensable;
-pub(crate) use rot::has_damage;
+pub(crate) use rot::{has_damage, is_copyable};
 
 /// Relative probability of each kind of fault.
 #[derive(Debug)]
@@ -133,6 +134,9 @@ pub(crate) fn cause_fault(world: &mut World) {
     let node = nodes[world.rng.index(nodes.len())];
     if world.variant.cuts && world.rng.permille(250) {
         gray::close_port(world, node);
+    }
+    if world.variant.compacts {
+        cleaners::run(world);
     }
     if world.variant.rots {
         rot::rot(world, node);

@@ -1,15 +1,34 @@
 //! The work of an operator after losses from which no cluster recovers by itself.
 
 use ottla_transactions::{Markers, Producer, Unwritten};
-use ottla_types::TopicPartition;
+use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 
-use crate::{OPERATOR, log::Log, message::Message, world::World};
+use crate::{
+    OPERATOR,
+    log::Log,
+    message::{Message, short},
+    nemesis::is_copyable,
+    oracle::Cause,
+    world::{End, World},
+};
 
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
-    world.known.leaderless = world.oracle.needs_operator();
-    restore_last_copies(world);
+    // The operator takes one step at a time, and waits for the brokers that a salvage has restarted.
+    let is_settled = world.known.brokers.iter().all(|id| is_in_service(world, *id));
+    world.known.leaderless = if is_settled { world.oracle.needs_operator(&world.disks()) } else { None };
+    if is_settled && world.known.leaderless.is_none() {
+        salvage_last_copies(world);
+    }
     abort_hanging_transactions(world);
+}
+
+fn is_in_service(world: &World, id: NodeId) -> bool {
+    let running = world.nodes.get(&id).and_then(|node| node.broker.as_ref());
+    let registered = world.oracle.image.broker(id).filter(|it| it.is_active());
+    running
+        .zip(registered)
+        .is_some_and(|(running, registered)| running.incarnation == registered.incarnation_id)
 }
 
 /// Aborts the transactions that have lost their markers or their state, as `kafka-transactions abort` does.
@@ -39,64 +58,56 @@ fn abort_hanging_transactions(world: &mut World) {
     }
 }
 
-/// Restores damaged batches whose healthy copies are deleted or destroyed, as from a backup.
-fn restore_last_copies(world: &mut World) {
-    let mut restored = Vec::new();
-    for (id, node) in &world.nodes {
-        for (tp, log) in &node.disk.logs {
-            let has_source = |last| {
-                let mut logs = world.nodes.values().filter_map(|other| other.disk.logs.get(tp));
-                logs.any(|other| {
-                    if !log.damage[&last].is_copyable {
-                        // A replica starts over only from a whole log without any damage.
-                        return other.damage.is_empty()
-                            && other.loss.is_none()
-                            && other.entry(last) == log.entry(last);
-                    }
-                    let serves = other.loss.is_some()
-                        || other.end() <= last
-                        || (other.entry(last) == log.entry(last) && !other.damage.contains_key(&last));
-                    // A simulated log remembers its deleted batches, but serves none.
-                    serves
-                        && other.start() <= last
-                        && other.unconfirmed(last).and_then(|batch| batch.entry(last)) == log.entry(last)
-                })
-            };
-            let is_hopeless = |last: &i64| {
-                let has_lost_copy = log.damage[last].follows_scrub
-                    // Only a whole log can replace a compacted one, so any lost file counts.
-                    || (!log.damage[last].is_copyable && world.oracle.lacks_files_beside(*id, *tp))
-                    || world.oracle.is_destroyed_beside(*id, *tp, *last)
-                    || log.entry(*last).is_some_and(|entry| world.oracle.is_deleted_late(*tp, *last, entry))
-                    || world
-                        .oracle
-                        .removals(*tp)
-                        .iter()
-                        .skip(log.damage[last].removals)
-                        .any(|offsets| offsets.contains(last));
-                // Compacted logs cannot be merged, so two with such damage do not help each other.
-                let is_stuck = |node: &_| {
-                    world
-                        .nodes
-                        .get(node)
-                        .and_then(|it| it.disk.logs.get(tp))
-                        .is_some_and(Log::must_start_over)
-                };
-                let assigned = world.oracle.image.partition_by_id(tp.topic, tp.partition);
-                let is_mutual = !log.damage[last].is_copyable
-                    && assigned.is_some_and(|it| {
-                        it.isr.iter().all(is_stuck)
-                            && it.replicas.iter().any(|other| other != id && is_stuck(other))
-                    });
-                *last < world.oracle.deleted_before(*tp)
-                    || ((has_lost_copy || is_mutual) && !has_source(*last))
-            };
-            restored.extend(log.damage.keys().copied().filter(is_hopeless).map(|last| (*id, *tp, last)));
+/// Stops the brokers of a partition whose corruption nothing can repair, and salvages its corrupt logs.
+fn salvage_last_copies(world: &mut World) {
+    let logs = world.nodes.iter().flat_map(|(id, node)| node.disk.logs.iter().map(move |it| (*id, it)));
+    let corrupt = logs.filter(|(_, (_, log))| !log.damage.is_empty());
+    let hopeless = corrupt
+        .clone()
+        .find(|(id, (tp, log))| log.damage.keys().any(|last| is_hopeless(world, (*id, **tp), log, *last)));
+    let Some((_, (&tp, _))) = hopeless else { return };
+    for id in corrupt.filter(|(_, (other, _))| **other == tp).map(|(id, _)| id).collect::<Vec<_>>() {
+        world.end(id, End::Stopped);
+        let log = world.nodes.get_mut(&id).and_then(|node| node.disk.logs.get_mut(&tp));
+        if let Some(offsets) = log.and_then(|log| Some(log.give_up_damage()?..log.end())) {
+            world.trace_line(id, &format!("is salvaged: {} from {}", short(tp), offsets.start));
+            world.oracle.hit(id, vec![(tp, offsets)], Cause::LostFiles);
         }
+        world.restart_after(100_000, id);
     }
-    for (id, tp, last) in restored {
-        if let Some(log) = world.nodes.get_mut(&id).and_then(|node| node.disk.logs.get_mut(&tp)) {
-            log.damage.remove(&last);
+}
+
+/// True if the corrupt batch that ends at `last` has no healthy copy, and another fault or the operator's
+/// consent explains why. Without such a reason, the corruption stays and the run fails.
+fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, last: Offset) -> bool {
+    let oracle = &world.oracle;
+    let damage = log.damage[&last];
+    // Compacted logs cannot be merged, so only a whole log without corruption can replace one.
+    let needs_refill = !is_copyable(world, tp, last);
+    let is_stuck = |node: &NodeId| {
+        let log = world.nodes.get(node).and_then(|it| it.disk.logs.get(&tp));
+        log.is_some_and(|log| log.damage.keys().any(|last| !is_copyable(world, tp, *last)))
+    };
+    let are_all_stuck = oracle.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| {
+        it.isr.iter().all(is_stuck) && it.replicas.iter().any(|other| *other != id && is_stuck(other))
+    });
+    let has_reason = damage.follows_scrub
+        || (needs_refill && (are_all_stuck || oracle.lacks_files_beside(id, tp)))
+        || oracle.is_destroyed_beside(id, tp, last)
+        || log.entry(last).is_some_and(|entry| oracle.is_deleted_late(tp, last, entry))
+        || oracle.removals(tp).iter().skip(damage.removals).any(|offsets| offsets.contains(&last));
+    let is_source = |other: &Log| {
+        if needs_refill {
+            return other.damage.is_empty() && other.loss.is_none() && other.entry(last) == log.entry(last);
         }
-    }
+        let serves = other.loss.is_some()
+            || other.end() <= last
+            || (other.entry(last) == log.entry(last) && !other.damage.contains_key(&last));
+        // A simulated log remembers its deleted batches, but serves none.
+        serves
+            && other.start() <= last
+            && other.unconfirmed(last).and_then(|it| it.entry(last)) == log.entry(last)
+    };
+    let mut logs = world.nodes.values().filter_map(|node| node.disk.logs.get(&tp));
+    last < oracle.deleted_before(tp) || (has_reason && !logs.any(is_source))
 }

@@ -309,7 +309,7 @@ impl Replica {
             let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
             self.on(env, log, Event::FollowerFetched(fetch));
             if View::of(&self.partition).needs_empty_batch(offset)
-                && log.read(offset, log.end(), 1).is_empty()
+                && log.read_stored(offset, log.end(), 1).is_empty()
             {
                 let mut batch = own_batch(env, self.tp, 1, Payload::Values(Vec::new()));
                 place(&mut batch, log.end(), self.partition.leader_epoch());
@@ -365,10 +365,13 @@ impl Replica {
                 effects.start_over_at = Some(facts.base_offset);
                 self.perform(env, log, &mut effects);
             }
-            let transaction_end = batch.end();
+            let transaction_end = batch.stored_end();
+            let is_removed = batch.is_removed();
             log.append(batch);
             env.note(Note::Copied { tp: self.tp, base_offset: facts.base_offset, leader_epoch });
-            self.partition.replicated(env.wall, &facts, leader_epoch, transaction_end, &mut effects);
+            if !is_removed {
+                self.partition.replicated(env.wall, &facts, leader_epoch, transaction_end, &mut effects);
+            }
             self.publish(env, log, &effects);
         }
     }
@@ -377,7 +380,7 @@ impl Replica {
 /// Returns a batch of the broker itself, with `count` records.
 pub(crate) fn own_batch(env: &mut Env<'_>, tp: TopicPartitionId, count: usize, payload: Payload) -> Batch {
     let facts = unplaced((-1, -1, -1), i32::try_from(count).expect("few"), env.wall);
-    Batch { facts, tp, leader_epoch: -1, content: env.id(), payload: payload.into() }
+    Batch::new(facts, tp, env.id(), payload.into())
 }
 
 /// Gives a batch its offsets and its leader epoch.

@@ -103,6 +103,8 @@ options! {
     shares_committed: 700,
     /// Damage also hits batches whose healthy copies are all stopped or out of sync.
     rots_beside_absent: 250,
+    /// Replicas compact the topics of groups and transactions.
+    compacts: 500,
     /// Two clusters mirror each other. No seed draws this: see [`Variant::with_mirrors`].
     mirrors: 0,
 }

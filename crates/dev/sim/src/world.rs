@@ -192,6 +192,11 @@ impl World {
         self.trace.add(self.now, who, text);
     }
 
+    /// True if this fault is planted.
+    pub(crate) fn has(&self, fault: PlantedFault) -> bool {
+        self.fault == Some(fault)
+    }
+
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.up)
     }

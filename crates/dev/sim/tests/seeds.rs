@@ -20,6 +20,7 @@ fn rare_events(reports: &[Report]) -> Vec<(&'static str, usize, usize)> {
         ("recoveries", sum(|it| it.recoveries), 25),
         ("repairs", sum(|it| it.repairs), 10),
         ("starts_over", sum(|it| it.starts_over), 2),
+        ("compacted", sum(|it| it.compacted), 200),
         ("handovers", sum(|it| it.handovers), 75),
         ("upgrades", sum(|it| it.upgrades), 2),
         ("downgrades", sum(|it| it.downgrades), 2),

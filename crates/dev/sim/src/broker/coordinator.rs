@@ -302,16 +302,20 @@ pub(crate) fn marker_batch(
 
 /// Applies all records before `end`, like `load` in `ottla-coordinator-manager`.
 fn load<C: Coordinator>(core: &mut C, log: &Log, end: Offset) {
-    for Batch { facts, payload, .. } in log.read(0, end, usize::MAX) {
-        match &*payload {
+    for batch in log.read(0, end, usize::MAX) {
+        let facts = batch.facts;
+        match &*batch.payload {
             Payload::Records(records) => {
                 let producer = facts.transactional.then_some(facts.producer_id);
-                for (key, value) in records {
+                for offset in batch.stored_offsets() {
+                    let (key, value) = &records[usize::try_from(offset - facts.base_offset).expect("few")];
                     core.load(key, value.as_deref(), producer).expect("the simulation writes valid records");
                 }
             }
-            Payload::End(end) => {
-                core.load_marker(facts.producer_id, end.marker == ottla_replica_core::Marker::Commit);
+            Payload::End(_) => {
+                if let Some(end) = batch.stored_end() {
+                    core.load_marker(facts.producer_id, end.marker == ottla_replica_core::Marker::Commit);
+                }
             }
             Payload::Values(_) | Payload::Copies { .. } | Payload::DeadLetters { .. } => {}
         }

@@ -63,8 +63,9 @@ impl Broker {
         let reports = self.replicas.iter().skip(usize::from(env.has(PlantedFault::WithholdReports)));
         let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
         let is_needed = |report: &LogReport| !env.variant.single || report.loss.is_some_and(Loss::is_closed);
-        let reports: Vec<_> = reports.filter(|(_, report)| is_needed(report)).collect();
-        for (tp, report) in &reports {
+        let mut reports: Vec<_> = reports.filter(|(_, report)| is_needed(report)).collect();
+        for (tp, report) in &mut reports {
+            report.loss = report.loss.or(env.has(PlantedFault::ReportBroken).then_some(Loss::End));
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
         }
         heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports));

@@ -55,7 +55,7 @@ impl Case {
         match (&mut job, response.and_then(|it| if it.error.is_ok() { Ok(it) } else { Err(it.error) })) {
             (Job::Copy { results, untried }, found) => {
                 if let Some(((_, last), found)) = untried.pop().zip(found.ok())
-                    && let Some(copy) = found.batches.first()
+                    && let Some(copy) = found.batches.iter().find(|batch| !batch.is_removed())
                     && is_candidate(
                         log.epochs(),
                         copy.facts.last_offset,
@@ -149,6 +149,7 @@ impl Broker {
         let log = self.disk.logs.get_mut(&tp)?;
         let partition = topic.partition(tp.partition)?;
         let replica = self.replicas.get(&tp)?;
+        let withdrew = case.repair.withdraws();
         case.resume(env, replica, log);
         // The oracle reads the disk after the event, so the log must still have the records of this note.
         let has_advanced =
@@ -159,7 +160,7 @@ impl Broker {
         let min_isr = rules(&self.image, &topic.name).min_insync_replicas;
         let has_loss = replica.partition.loss().is_some();
         let mut facts = Facts::of(self.id, partition, min_isr, has_loss, log.found_damage().next().is_some());
-        facts.is_withdrawn |= env.has(PlantedFault::StartOverInSync) && case.repair.withdraws();
+        facts.is_withdrawn |= env.has(PlantedFault::StartOverInSync) && withdrew;
         let step = case.repair.next(env.now, &facts);
         if !matches!(step, Step::Wait(_)) {
             env.trace_line(|| format!("repair of {}: {step:?}, {facts:?}", short(tp)));

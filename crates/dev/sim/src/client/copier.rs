@@ -247,7 +247,7 @@ impl Copier {
                 facts.transactional = true;
                 *sequence += count;
                 let payload = Arc::new(Payload::Copies { transaction: self.transaction, from });
-                self.copies.push((tp, Batch { facts, tp, leader_epoch: -1, content: env.id(), payload }));
+                self.copies.push((tp, Batch::new(facts, tp, env.id(), payload)));
             }
         }
         if self.has_epochs { self.write() } else { self.start(Call::AddPartitions) }

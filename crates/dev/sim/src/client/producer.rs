@@ -216,7 +216,7 @@ impl Producer {
         let payload = Arc::new(Payload::Values(values.collect()));
         let facts = unplaced((queue.producer_id, 0, queue.next_sequence), count, env.wall);
         queue.next_sequence += count;
-        let batch = Batch { facts, tp, leader_epoch: -1, content: env.id(), payload };
+        let batch = Batch::new(facts, tp, env.id(), payload);
         queue.next_number += 1;
         queue.pending.push_back(Unacknowledged {
             number: queue.next_number,

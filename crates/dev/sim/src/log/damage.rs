@@ -5,14 +5,12 @@ use std::ops::Range;
 use ottla_replica_core::repair::Copied;
 use ottla_types::{ErrorCode, Offset};
 
-use super::{Batch, Log};
+use super::{Batch, File, Log};
 use crate::{PlantedFault, env::Env};
 
 /// Damage of one batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Damage {
-    /// False if other replicas have other bytes. This stands for compaction.
-    pub(crate) is_copyable: bool,
     /// True if the running process knows the damage.
     pub(crate) is_found: bool,
     /// Number of allowed removals of copies before the damage.
@@ -29,7 +27,7 @@ impl Log {
         from: Offset,
         bound: Offset,
     ) -> Result<Vec<Batch>, ErrorCode> {
-        let mut batches = self.read(from, bound, 4);
+        let mut batches = self.read_stored(from, bound, 4);
         let damaged = |batch: &Batch| self.damage.contains_key(&batch.facts.last_offset);
         let Some(at) = batches.iter().position(damaged) else { return Ok(batches) };
         batches[at].content ^= u64::MAX;
@@ -37,8 +35,8 @@ impl Log {
             return Ok(batches);
         }
         self.damage.entry(batches[at].facts.last_offset).and_modify(|damage| damage.is_found = true);
-        batches.truncate(at);
-        if at == 0 { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(batches) }
+        batches.truncate(batches[..at].iter().rposition(|it| !it.is_removed()).map_or(0, |last| last + 1));
+        if batches.is_empty() { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(batches) }
     }
 
     /// True if no batch that ends in `offsets` is damaged. Otherwise the process has found the first one.
@@ -55,9 +53,23 @@ impl Log {
         own.or_else(|| log.kept.iter().rfind(|batch| batch.entry(offset).is_some()))
     }
 
-    /// True if the log has damage that no copy can repair.
-    pub(crate) fn must_start_over(&self) -> bool {
-        self.damage.values().any(|damage| !damage.is_copyable)
+    /// Cuts the corrupt batches out of the files of a stopped broker, and lets its next start salvage the
+    /// log. Returns the first offset that is given up.
+    pub(crate) fn give_up_damage(&mut self) -> Option<Offset> {
+        let corrupt = self.damage.keys().filter_map(|last| self.batch_at(*last));
+        let gaps: Vec<_> =
+            corrupt.map(|it| it.facts.base_offset.max(self.start)..it.facts.last_offset + 1).collect();
+        self.keep_outcomes();
+        for gap in &gaps {
+            let at = self.files.iter().position(|file| (file.base..file.end).contains(&gap.start))?;
+            let rest = File { base: gap.end, ..self.files[at] };
+            self.files[at].end = gap.start;
+            self.files.extend(Some(rest).filter(|rest| rest.base < rest.end));
+            self.files.sort_by_key(|file| file.base);
+            self.forget(gap.clone());
+        }
+        self.has_consent = true;
+        gaps.first().map(|gap| gap.start)
     }
 
     /// Finds some of the damage.
@@ -72,8 +84,8 @@ impl Log {
 
     /// Replaces the damaged batch that ends at `last`, if `copy` has its old bytes.
     pub(crate) fn repair(&mut self, last: Offset, copy: &Batch) -> Copied {
-        let is_equal = self.batch_at(last).is_some_and(|own| own.content == copy.content);
-        if self.damage.get(&last).is_some_and(|damage| !damage.is_copyable || !is_equal) {
+        let is_equal = |own: &Batch| own.content == copy.content && own.stored == copy.stored;
+        if self.damage.contains_key(&last) && !self.batch_at(last).is_some_and(is_equal) {
             return Copied::OtherBytes;
         }
         self.damage.remove(&last);

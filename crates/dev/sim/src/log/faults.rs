@@ -42,7 +42,7 @@ impl Log {
     /// the first offset in such a page.
     pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> Option<Offset> {
         self.dropped.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
-        self.dropped.first().copied()
+        self.dropped.first().map(|first| self.end_before(*first))
     }
 
     /// Writes the dirty pages and drops all pages, so that reads show what the disk has.
@@ -101,8 +101,21 @@ impl Log {
         self.batches.binary_search_by_key(&base, |batch| batch.facts.base_offset).is_err()
     }
 
+    /// Returns the end of a log that has lost the batch at `offset`. It is earlier if compaction has removed
+    /// the batches before that one, because only a checkpoint knows of a gap at the end.
+    fn end_before(&self, mut offset: Offset) -> Offset {
+        let known = self.checkpoint.unwrap_or(0);
+        while let Some(gap) =
+            self.batch_at(offset - 1).filter(|it| it.is_removed() && it.facts.base_offset >= known)
+        {
+            offset = gap.facts.base_offset;
+        }
+        offset
+    }
+
     /// Removes the batches of a file from `end` on.
     fn shorten(&mut self, at: usize, end: Offset, is_torn: bool) {
+        let end = self.end_before(end).max(self.files[at].base);
         self.forget(end.max(self.start)..self.files[at].end);
         self.files[at].end = end;
         self.files[at].is_torn = is_torn;

@@ -12,8 +12,11 @@ use ottla_replica_core::{
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use super::{Batch, File, Log, Payload, unplaced};
-use crate::{PlantedFault, env::Env};
+use super::{Batch, File, Log, Payload, Stored, unplaced};
+use crate::{
+    PlantedFault,
+    env::{Env, Note},
+};
 
 /// Number of offsets between two snapshots of the producers.
 const SNAPSHOT_INTERVAL: Offset = 16;
@@ -47,8 +50,19 @@ impl Log {
         self.closed.as_deref().unwrap_or(self)
     }
 
+    /// Salvages the log at a start if the operator has asked for that, like `ottla storage salvage`.
+    pub(crate) fn salvage_if_asked(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) {
+        let has_consent = match &mut self.closed {
+            Some(files) => &mut files.has_consent,
+            None => &mut self.has_consent,
+        };
+        if std::mem::take(has_consent) {
+            self.salvage(env, tp);
+        }
+    }
+
     /// Opens a closed log without its lost records. Does nothing to an open one.
-    pub(crate) fn salvage(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
+    pub(crate) fn salvage(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) {
         let Some(files) = self.closed.take() else { return };
         *self = *files;
         let mut judgement = self.judge(env);
@@ -57,8 +71,10 @@ impl Log {
         let known = self.outcomes.take().unwrap_or_default();
         loop {
             let mut lost = LostMarkers::new(&self.producers_before(self.start), judgement.gaps.clone());
-            for batch in self.batches.iter().filter(|batch| batch.facts.last_offset >= self.start) {
-                lost.record(&batch.facts, batch.end());
+            for batch in
+                self.batches.iter().filter(|it| it.facts.last_offset >= self.start && !it.is_removed())
+            {
+                lost.record(&batch.facts, batch.stored_end());
             }
             let markers = lost.decide(&known);
             if !markers.undecided.is_empty() {
@@ -73,12 +89,13 @@ impl Log {
                 self.loss = Some(Loss::salvaged(self.loss, former_start, self.end));
                 continue;
             }
-            for (gap, markers) in judgement.gaps.into_iter().zip(markers.by_gap) {
+            for (gap, markers) in judgement.gaps.iter().cloned().zip(markers.by_gap) {
                 let producer = |one: &Substitute| (one.batch.producer_id, one.batch.epoch);
                 self.guessed
                     .extend(markers.iter().filter(|one| one.is_guess && known.end < gap.end).map(producer));
                 self.fill(tp, gap, if env.has(PlantedFault::SkipSubstitutes) { &[] } else { &markers });
             }
+            env.note(Note::Salvaged { tp, log: Box::new(self.clone()), gaps: judgement.gaps });
             return self.checkpoint_recovery_point();
         }
     }
@@ -103,6 +120,7 @@ impl Log {
                 leader_epoch: self.epochs.epoch_of(offset).unwrap_or(-1),
                 content: if is_guess { GUESS } else { FILLER },
                 payload: marker.map_or(Payload::Values(Vec::new()), |one| Payload::End(one.end)).into(),
+                stored: Stored::Whole,
             });
         }
         self.files.sort_by_key(|file| file.base);

@@ -1,7 +1,7 @@
 //! Damages stored batches.
 
 use ottla_metadata::Partition;
-use ottla_types::{NodeId, TopicPartitionId};
+use ottla_types::{NodeId, Offset, TopicPartitionId};
 
 use crate::{log::Damage, message::short, world::World};
 
@@ -27,10 +27,18 @@ pub(crate) fn has_damage(world: &World) -> bool {
     world.nodes.values().flat_map(|node| node.disk.logs.values()).any(|log| !log.damage.is_empty())
 }
 
+/// True unless compaction has given the replicas different bytes for the batch that ends at `last`.
+pub(crate) fn is_copyable(world: &World, tp: TopicPartitionId, last: Offset) -> bool {
+    let logs = world.nodes.values().filter_map(|node| node.disk.logs.get(&tp));
+    let mut copies = logs.filter_map(|log| log.files().batch_at(last)).map(|batch| &batch.stored);
+    copies.next().is_none_or(|first| copies.all(|other| other == first))
+}
+
 /// Damages a committed batch, if another replica has a healthy and synced copy.
 fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &Partition) -> Option<()> {
     let log = world.nodes.get(&victim)?.disk.logs.get(&tp)?;
-    let committed = log.read(log.local_start(), log.high_watermark(), usize::MAX);
+    let mut committed = log.read(log.local_start(), log.high_watermark(), usize::MAX);
+    committed.retain(|batch| !batch.is_removed());
     let last = committed.get(world.rng.index(committed.len()))?.facts.last_offset;
     if log.damage.contains_key(&last) {
         return None;
@@ -47,8 +55,10 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
             // A replica that is about to start over does not count. Neither does a log that a start may cut:
             // after a power cut, it can have a gap until the broker opens it.
-            let stays =
-                log.damage.iter().all(|(at, damage)| *at != last && (damage.is_copyable || !damage.is_found));
+            let stays = log
+                .damage
+                .iter()
+                .all(|(at, damage)| *at != last && (!damage.is_found || is_copyable(world, tp, *at)));
             let is_open = world.nodes[*node].broker.as_ref().is_some_and(|it| it.replicas.contains_key(&tp));
             let is_kept = if counts_absent { log.is_whole_to(last) } else { is_open };
             stays && is_kept && log.entry(last) == Some(entry) && log.durable_end() > last
@@ -60,12 +70,7 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
         && replica.map_or(partition.leader == victim && partition.awaits_sync(), |it| {
             it.partition.awaited_sync().is_some()
         });
-    let damage = Damage {
-        follows_scrub,
-        is_copyable: world.rng.permille(750),
-        is_found: false,
-        removals: world.oracle.removals(tp).len(),
-    };
+    let damage = Damage { follows_scrub, is_found: false, removals: world.oracle.removals(tp).len() };
     world.nodes.get_mut(&victim)?.disk.logs.get_mut(&tp)?.damage.insert(last, damage);
     world.trace_line(victim, &format!("{}@{last} rots: {damage:?}", short(tp)));
     Some(())

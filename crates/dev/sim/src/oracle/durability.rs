@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::Arc,
 };
 
 use ottla_metadata::Image;
@@ -180,7 +179,7 @@ impl Oracle {
         let is_excused =
             |member: &NodeId| self.damaged.contains(member) && durability.is_hit(*member, end - 1);
         for member in partition.isr.iter().filter(|member| !is_excused(member)) {
-            let durable = disks.log(*member, tp).map_or(0, Log::durable_end);
+            let durable = disks.log(*member, tp).map_or(0, |log| log.files().durable_end());
             if durable < end {
                 let what =
                     format!("{tp:?}: {end} is acknowledged, and the disk of node {member} holds {durable}");
@@ -252,21 +251,6 @@ impl Oracle {
         let is_in_sync =
             self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.is_in_sync(node));
         if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
-    }
-
-    /// Returns a partition without a leader that has lost files or a broker. Its election may wait for an
-    /// operator.
-    pub(crate) fn needs_operator(&self) -> Option<(Arc<str>, i32)> {
-        let all = self.image.topics.iter().flat_map(|topic| topic.iter().map(move |it| (topic, it)));
-        let waiting = all.filter_map(|(topic, (index, partition))| {
-            // A partition has no history if its first leader has died before it led.
-            let history = self.partitions.get(&TopicPartitionId { topic: topic.id, partition: index });
-            let has_lost_files = history.is_some_and(|it| it.durability.lacks_files());
-            let has_dead = self.balance.dead.iter().any(|node| partition.is_replica(*node));
-            (!partition.has_leader() && (has_lost_files || has_dead))
-                .then(|| (Arc::clone(&topic.name), index))
-        });
-        waiting.min()
     }
 
     /// Returns the offsets of each allowed removal of copies, oldest first.

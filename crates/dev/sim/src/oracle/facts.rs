@@ -131,6 +131,7 @@ impl Oracle {
             let Some(old) = before.partition_by_id(tp.topic, tp.partition) else { continue };
             for member in after.isr.iter().filter(|member| !old.is_in_sync(**member)) {
                 self.has_all(*member, tp, (0, Offset::MAX), disks)?;
+                self.keeps_last_values(*member, tp, disks)?;
             }
         }
         Ok(())

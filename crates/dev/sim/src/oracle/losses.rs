@@ -99,13 +99,7 @@ mod tests {
     /// Returns the offsets 0 to 2, from epoch 5 of producer 1.
     fn batch() -> Batch {
         let facts = BatchInfo { transactional: true, ..unplaced((1, 5, 0), 3, Millis(0)) };
-        Batch {
-            facts,
-            tp: TP,
-            leader_epoch: 0,
-            content: 1,
-            payload: Arc::new(Payload::Values(vec![1, 2, 3])),
-        }
+        Batch { leader_epoch: 0, ..Batch::new(facts, TP, 1, Arc::new(Payload::Values(vec![1, 2, 3]))) }
     }
 
     #[test]

@@ -1,63 +1,78 @@
 //! Checks that a gap does not change the outcome of the records before it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use ottla_replica_core::Marker;
-use ottla_types::{NodeId, TopicPartitionId};
+use ottla_types::{NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
 use crate::log::{Batch, Log, Payload};
 
 impl Oracle {
-    /// Checks the log of a new leader. A transaction whose marker is in a gap needs a substitute with the
+    /// Checks a salvaged log. A transaction whose marker was in one of the `gaps` needs a substitute with the
     /// same outcome. The substitute may abort instead if no snapshot had the outcome.
-    ///
-    /// Only the first such leader counts. A later one may have lost the substitute with its log end.
     pub(super) fn keeps_outcomes(
+        &self,
+        node: NodeId,
+        tp: TopicPartitionId,
+        log: &Log,
+        gaps: &[Range<Offset>],
+    ) -> Result<(), Violation> {
+        let Some(history) = self.partitions.get(&tp) else { return Ok(()) };
+        for (batch, own) in with_markers(log, log.local_start()) {
+            let Some(original) = original_marker(&history.batches, &batch, log) else { continue };
+            let at = original.facts.base_offset;
+            let [found, wanted] = [own.as_ref(), Some(original)].map(outcome);
+            let is_needed = !batch.stored_offsets().is_empty() && gaps.iter().any(|gap| gap.contains(&at));
+            if is_needed && found != wanted && !own.is_some_and(|it| it.is_guess()) {
+                let base = batch.facts.base_offset;
+                let what = format!(
+                    "{tp:?}: node {node} has {found:?} for the batch at {base}; the marker at {at} was {wanted:?}"
+                );
+                return wrong("salvage-keeps-outcomes", what);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes the transactions to which the substitutes in the log of a new leader give another outcome.
+    pub(super) fn note_substitutes(
         &mut self,
         node: NodeId,
         tp: TopicPartitionId,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
-        let history = self.partitions.get_mut(&tp).filter(|history| history.unclean.has_election);
+        let history = self.partitions.get(&tp).filter(|history| history.unclean.has_election);
         let (Some(history), Some(log)) = (history, disks.log(node, tp)) else { return Ok(()) };
-        let batches = log.read(log.start(), log.end(), usize::MAX);
-        let mut markers = BTreeMap::new();
-        for batch in batches.iter().rev().filter(|batch| batch.facts.transactional) {
-            if batch.facts.control {
-                markers.insert(batch.facts.producer_id, batch);
-                continue;
-            }
-            let own = markers.get(&batch.facts.producer_id).copied();
-            let original = original_marker(&history.batches, batch, log);
-            let is_substitute = own.is_some_and(Batch::is_filler);
-            let at = original.map_or(-1, |original| original.facts.base_offset);
-            let is_first = (is_substitute || (original.is_some() && log.entry(at).is_none()))
-                && history.without_marker.insert((batch.facts.base_offset, batch.content));
-            if outcome(own) == outcome(original) {
-                continue;
-            }
-            // The bucket needs no marker for a committed transaction.
-            let is_local = batch.facts.base_offset >= log.local_start();
-            if is_substitute && (original.is_none() || own.is_some_and(Batch::is_guess)) {
+        for (batch, own) in with_markers(log, log.start()) {
+            let Some(own) = own.filter(Batch::is_filler) else { continue };
+            let original = original_marker(&history.batches, &batch, log);
+            if outcome(Some(&own)) != outcome(original) && (original.is_none() || own.is_guess()) {
                 if let (Some(Marker::Commit), Payload::Copies { transaction, .. }) =
-                    (outcome(own), &*batch.payload)
+                    (outcome(Some(&own)), &*batch.payload)
                 {
                     self.transactions.decided(*transaction, true)?;
                 }
-                self.transactions.lost(batch);
-            } else if is_first && is_local {
-                let what = format!(
-                    "{tp:?}: node {node} leads with {:?} for the batch at {}; the marker at {at} was {:?}",
-                    outcome(own),
-                    batch.facts.base_offset,
-                    outcome(original)
-                );
-                return wrong("holes-keep-outcomes", what);
+                self.transactions.lost(&batch);
             }
         }
         Ok(())
     }
+}
+
+/// Returns the batches of transactions from `from` on, newest first, each with its producer's next marker.
+fn with_markers(log: &Log, from: Offset) -> Vec<(Batch, Option<Batch>)> {
+    let mut markers = BTreeMap::new();
+    let mut pairs = Vec::new();
+    for batch in log.read(from, log.end(), usize::MAX).into_iter().rev().filter(|it| it.facts.transactional) {
+        if batch.facts.control {
+            markers.insert(batch.facts.producer_id, batch);
+        } else {
+            let marker = markers.get(&batch.facts.producer_id).cloned();
+            pairs.push((batch, marker));
+        }
+    }
+    pairs
 }
 
 fn outcome(marker: Option<&Batch>) -> Option<Marker> {

@@ -22,6 +22,7 @@
 //! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
 mod balance;
+mod compaction;
 mod copies;
 mod deletion;
 mod durability;
@@ -38,6 +39,7 @@ mod tiers;
 mod topics;
 mod transactions;
 mod unclean;
+mod waits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -103,6 +105,8 @@ pub(crate) struct Oracle {
     pub(crate) repairs: usize,
     /// Number of damaged replicas that started over.
     pub(crate) starts_over: usize,
+    /// Number of batches that compaction has rewritten or removed.
+    pub(crate) compacted: usize,
     /// All committed metadata batches, in order.
     facts: Vec<Arc<FactBatch>>,
     /// The image of all committed metadata.
@@ -154,7 +158,8 @@ impl Oracle {
                     self.ownership.led(now, node, *epoch);
                 }
                 self.led(node, *tp, (*epoch, *has_lost_start), disks)?;
-                self.keeps_outcomes(node, *tp, disks)?;
+                self.note_substitutes(node, *tp, disks)?;
+                self.keeps_last_values(node, *tp, disks)?;
                 self.inherited(node, *tp, *epoch, *high_watermark, disks)
             }
             Note::HighWatermark { tp, epoch, leads, from, to } => {
@@ -181,6 +186,7 @@ impl Oracle {
                 self.repairs += usize::from(*copied == Copied::All);
                 Ok(())
             }
+            Note::Salvaged { tp, log, gaps } => self.keeps_outcomes(node, *tp, log, gaps),
             Note::StartedOver { tp } => self.started_over(node, *tp, disks),
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),

@@ -38,8 +38,6 @@ pub(super) struct History {
     pub(super) resumed: Vec<(Offset, Vec<i64>, bool)>,
     /// A replica has relied on the bucket for the records before this offset.
     pub(super) remote_end: Offset,
-    /// Batches whose marker a leader has lacked or replaced, by base offset and content.
-    pub(super) without_marker: BTreeSet<(Offset, u64)>,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
     pub(super) copies: Copies,
@@ -415,8 +413,9 @@ impl Oracle {
         if history.awaits_unclean() {
             return Ok(());
         }
-        let log = disks.log(member, tp);
-        let is_excused = |offset| self.damaged.contains(&member) && history.durability.is_hit(member, offset);
+        let is_damaged = self.damaged.contains(&member);
+        let log = disks.log(member, tp).map(|log| if is_damaged { log.files() } else { log });
+        let is_excused = |offset| is_damaged && history.durability.is_hit(member, offset);
         let mut lacked = (from..to.min(history.end())).filter_map(|at| history.lacks(log, at, at + 1));
         let is_source_gap = |offset| history.is_gap(offset) && history.copies.gaps.contains(&offset);
         match lacked.find(|offset| !is_excused(*offset) && !is_source_gap(*offset)) {

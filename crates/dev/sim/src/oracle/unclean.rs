@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
 use ottla_replica_core::recovery::Loss;
-use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId, is_internal_topic};
 
-use super::{Disks, Oracle, Violation, partition::History, wrong};
+use super::{Disks, Oracle, Violation, partition::History, waits::members, wrong};
 use crate::{
     broker::UNCLEAN_ELECTION,
     env::Risk,
@@ -224,8 +224,11 @@ impl Oracle {
         let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
         if let Some(mut election) = earlier.last() {
             // The removal of the oldest files counts as a deletion. In a tiered log it leaves a gap instead.
+            let mut deleted = Vec::new();
             if has_lost_start && log.remote_start().is_none() {
                 history.deleted = history.deleted.max(log.start().min(history.end()));
+                deleted
+                    .extend(history.batches.iter().filter(|it| it.facts.last_offset < log.start()).cloned());
             }
             election.allowed |= has_lost_start && log.remote_start().is_some();
             let kept = history.kept_by(Some(log));
@@ -268,6 +271,12 @@ impl Oracle {
             }
             if let Some(lost) = lost {
                 self.lost(tp, &lost);
+            }
+            // Nothing else deletes the records of a coordinator, so its checks do not expect that.
+            if !deleted.is_empty()
+                && self.image.topic_by_id(tp.topic).is_some_and(|it| is_internal_topic(&it.name))
+            {
+                self.lost(tp, &deleted);
             }
         }
         self.partitions.entry(tp).or_default().led(node, tp, epoch, log)
@@ -326,9 +335,10 @@ impl Oracle {
                 before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true");
             let history = self.partitions.entry(*tp).or_default();
             // An election that only ends the wait for a dead broker must not excuse a faulty move.
+            let has_dead = self.balance.dead.iter().any(|node| old.is_replica(*node));
             let allowed = is_enabled
                 || is_asked(Risk::UncleanElection)
-                || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
+                || (is_asked(Risk::EndOfWait) && (history.durability.lacks_files() || !has_dead));
             let is_away = |node: &NodeId| {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
                 // A hung disk, old metadata or lost messages can keep a broker from reporting its log.
@@ -350,7 +360,7 @@ impl Oracle {
                 due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
             unclean.skipped_logs |= allowed || has_skipped;
-            let members = [&old.isr[..], &old.elr, &old.last_known_elr].concat();
+            let members = members(old);
             unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, members, has_skipped });
             self.recoveries += usize::from(!allowed);
         }

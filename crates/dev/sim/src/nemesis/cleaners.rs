@@ -1,0 +1,38 @@
+//! Lets replicas compact their logs at different times, so that equal logs get different bytes.
+
+use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
+
+use crate::{PlantedFault, message::short, skew::Skew, world::World};
+
+/// Compacts some replicas of the topics with `cleanup.policy=compact`.
+pub(super) fn run(world: &mut World) {
+    let now = Skew::TRUE.local(world.now);
+    let topics = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].map(|name| world.oracle.image.topic(name).cloned());
+    for topic in topics.into_iter().flatten() {
+        for (partition, assigned) in topic.iter() {
+            for node in &assigned.replicas {
+                if world.rng.permille(400) {
+                    compact(world, *node, TopicPartitionId { topic: topic.id, partition }, now);
+                }
+            }
+        }
+    }
+}
+
+fn compact(world: &mut World, id: NodeId, tp: TopicPartitionId, now: Millis) -> Option<()> {
+    let node = world.nodes.get(&id).filter(|it| it.paused_until.max(it.hung_until) <= world.now)?;
+    let replica = node.broker.as_ref()?.replicas.get(&tp)?;
+    let end = node.disk.logs.get(&tp)?.cleanable_end(&replica.partition, now)?;
+    let assigned = world.oracle.image.partition_by_id(tp.topic, tp.partition)?;
+    // A run is much shorter than `delete.retention.ms`. Within that time, every replica in the ISR would have
+    // received, synced and compacted these records.
+    let is_cleaned = |node: &NodeId| world.disks().log(*node, tp).is_some_and(|log| log.cleaned_to >= end);
+    let has_expired = assigned.isr.iter().all(|node| *node == id || is_cleaned(node));
+    let may_forget = assigned.may_forget_deletions() || world.has(PlantedFault::ForgetDeletions);
+    let node = world.nodes.get_mut(&id)?;
+    let partition = &mut node.broker.as_mut()?.replicas.get_mut(&tp)?.partition;
+    let changed = node.disk.logs.get_mut(&tp)?.compact(partition, (end, now), !(has_expired && may_forget));
+    world.oracle.compacted += changed;
+    world.trace_line(id, &format!("compacts {} up to {end}, and changes {changed} batches", short(tp)));
+    Some(())
+}
