@@ -31,6 +31,7 @@ groups:
           summary: "{{ $value }} partitions have no leader that runs, so clients cannot use them"
           description: >-
             Start the brokers of their replicas. If a broker or its disk is lost for good, the partitions wait for you.
+            `ottla cluster status` shows where the available logs end, and which records they lack.
             `ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions`
             elects the best running replica, and gives up the records that it lacks.
       - alert: PartitionsBelowMinInSyncReplicas

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import settings
+from harness import balancing, settings
 from harness.disks import checks, consent, logs, rot
 from harness.disks.client import Client
 from harness.disks.numbers import FIVE_PER_SEGMENT
@@ -86,6 +86,11 @@ def test_waits_when_the_only_replica_has_lost_a_file(tmp_path):
         machines.boot()
         assert (read(client, "oldest"), read(client, "restored"), read(client, "unclean")) == (ALL, ALL, REST)
         assert (leader(client, node, "elected"), files(node, "elected")) == (-1, before["elected"])
+        status = balancing.run(node, "status", "--json").json
+        price = "In elected-0, the log of broker 1 ends at offset 18 and is closed (the offsets 5 to 9 are missing)."
+        assert any(price in problem and ELECTION in problem for problem in status["problems"]), status
+        segments = [file for topic in ("oldest", "unclean", *waiting) for file in node.segments(topic)]
+        assert status["brokers"][0]["bytes"] == sum(file.stat().st_size for file in segments)
         run(node, ELECTION)
         assert read(client, "elected") == REST
         assert [path.name.partition(".")[0] for path in node.data.glob("*-stray")] == ["oldest-0"]
@@ -135,7 +140,8 @@ def test_needs_the_operator_only_when_no_replica_is_whole(tmp_path):
         remove(last, "alone", 1)
         machines.boot()
         assert read(client, "everywhere") == LATER
-        warning = machines.until_logged(last, "Partitions without a leader", "alone-0 (the offsets 5 to 9 are missing")
+        extent = f"ends at offset {len(ALL)} and is closed (the offsets 5 to 9 are missing)"
+        warning = machines.until_logged(last, "Partitions without a leader", "alone-0", extent)
         assert leader(client, last, "alone") == -1
         run(last, re.search("`(.+)`", warning)[1])
         assert read(client, "alone") == REST

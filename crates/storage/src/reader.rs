@@ -134,7 +134,8 @@ impl LogReader {
     /// Returns the total size of all segments in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.state.read().size()
+        let state = self.state.read();
+        state.closed.as_ref().map_or_else(|| state.size(), |closed| closed.size)
     }
 
     /// Returns the segments, oldest first. The last one is active.

@@ -159,7 +159,7 @@ pub(crate) fn load_one(
         };
         report_loss(shared, place, loss, &problem);
         if loss.is_closed() {
-            let closed = Some(Box::new(Closed { end: state.end_of_files(), problem }));
+            let closed = Some(Box::new(Closed { end: state.end_of_files(), size: state.size(), problem }));
             state = State { closed, ..State::empty(0, shared.clock.wall().0) };
         }
     }

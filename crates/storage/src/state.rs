@@ -204,6 +204,8 @@ pub(crate) struct State {
 pub(crate) struct Closed {
     /// The epoch of their last batch, and the offset after it.
     pub(crate) end: EpochEnd,
+    /// The size of their batches in bytes.
+    pub(crate) size: u64,
     /// A description of the missing records.
     pub(crate) problem: String,
 }

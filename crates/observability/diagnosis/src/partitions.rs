@@ -1,9 +1,9 @@
 //! Findings on partitions: their replicas, their moves and their racks.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use ottla_balancer_core::RackLoss;
-use ottla_report::Condition;
+use ottla_report::{Condition, SHOWN_WAITS};
 use ottla_types::{FirstFew, UNCLEAN_ELECTION_COMMAND, is_protected_topic};
 
 use crate::{
@@ -63,11 +63,12 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
             .step(Step::Balance)
     });
     let found = [
-        offline.map(|it| {
+        offline.map(|mut it| {
+            it.fact.extend(waits(facts));
             it.remedy(&format!(
                 "Reads and writes fail. Start the brokers of their replicas, and restore any files that their logs \
                  report as lost. If a broker or its data is lost for good, `{UNCLEAN_ELECTION_COMMAND}` elects the \
-                 best replica, and gives up the records that it lacks."
+                 best available log of each partition, and gives up all records that this log lacks."
             ))
         }),
         blocked.map(|it| it.remedy("Writes with acks=all fail. Start the brokers of the missing replicas.")),
@@ -76,6 +77,25 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
         throttle,
     ];
     found.into_iter().flatten().collect()
+}
+
+/// Describes the available logs of the first partitions without a leader, in sentences that begin with a
+/// space. They show which records an unclean election would give up.
+fn waits(facts: &Facts) -> impl Iterator<Item = String> {
+    let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+    for (broker, report) in &facts.reports {
+        report
+            .waits
+            .iter()
+            .for_each(|wait| by_partition.entry(wait.rank()).or_default().push((broker, wait)));
+    }
+    by_partition.into_iter().take(SHOWN_WAITS).map(|((_, topic, index), replicas)| {
+        let logs = Vec::from_iter(
+            replicas.iter().map(|(broker, it)| format!("the log of broker {broker} {}", it.log)),
+        );
+        let absent = replicas[0].1.absent.iter().map(|broker| format!("broker {broker} is absent"));
+        format!(" In {topic}-{index}, {}.", Vec::from_iter(absent.chain(logs)).join("; "))
+    })
 }
 
 /// Finds the placements that would not survive the loss of a rack.

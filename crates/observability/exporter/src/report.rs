@@ -6,8 +6,8 @@ mod states;
 use std::{collections::HashSet, sync::Arc};
 
 use futures::future::BoxFuture;
-use ottla_replica_manager::{HostedTopic, ReplicaManager};
-use ottla_report::{Disk, Report, TopicUse, part, progress::Probe};
+use ottla_replica_manager::{HostedTopic, ReplicaManager, WaitingReplica};
+use ottla_report::{Disk, Report, SHOWN_WAITS, TopicUse, Wait, part, progress::Probe};
 pub(crate) use states::is_below_minimum;
 
 use crate::{
@@ -54,6 +54,9 @@ impl Exporter {
                 let broker = exporter.broker.get()?;
                 if let Some(running) = running {
                     states::add(&mut report, &broker.replicas, &running);
+                }
+                if wants(part::DISKS) {
+                    report.waits = waits(&broker.replicas);
                 }
                 if wants(part::TOPICS) {
                     report.topics = exporter.topics(broker, name.as_deref());
@@ -127,6 +130,19 @@ impl Exporter {
         };
         hosted.iter().filter(|one| name.is_none_or(|name| *one.name == *name)).map(|one| topic(one)).collect()
     }
+}
+
+fn waits(replicas: &ReplicaManager) -> Vec<Wait> {
+    let reported = |WaitingReplica { name, absent, log }| Wait {
+        topic: name.topic.to_string(),
+        partition: name.partition,
+        absent,
+        log,
+    };
+    let mut waits: Vec<_> = replicas.waiting().into_iter().map(reported).collect();
+    waits.sort_by_cached_key(Wait::rank);
+    waits.truncate(SHOWN_WAITS);
+    waits
 }
 
 fn disks(replicas: &ReplicaManager) -> Vec<Disk> {

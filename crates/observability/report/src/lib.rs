@@ -16,6 +16,9 @@ pub const SAMPLE_SECONDS: u32 = 10;
 /// Seconds for which samples are kept.
 pub const HISTORY_SECONDS: u32 = 3600;
 
+/// Number of partitions without a leader whose logs a report describes.
+pub const SHOWN_WAITS: usize = 5;
+
 /// Beginning of the ids of the groups that remember which dead letters were sent again.
 pub const RESEND_PREFIX: &str = "ottla-resend.";
 
@@ -67,6 +70,9 @@ pub struct Report {
     pub lag_gaps: Vec<u32>,
     /// The log dirs.
     pub disks: Vec<Disk>,
+    /// The first [`SHOWN_WAITS`] partitions of this broker that have no leader, in the order of
+    /// [`Wait::rank`]. They come with the disks.
+    pub waits: Vec<Wait>,
     /// The latest lines of the active controller's audit log, oldest first.
     pub decisions: Vec<Decision>,
     /// Partitions that this broker leads, with records of an open transaction.
@@ -152,6 +158,27 @@ pub enum Condition {
     InOneRack,
     /// The loss of one rack would take it below `min.insync.replicas`.
     NeedsRack,
+}
+
+/// A replica whose partition waits for other replicas or for an operator (ADR 0081).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Wait {
+    /// Name of the topic.
+    pub topic: String,
+    /// Index of the partition.
+    pub partition: i32,
+    /// The brokers of its replicas that are out of service.
+    pub absent: Vec<i32>,
+    /// The extent of this broker's log, as in `ends at offset 120`.
+    pub log: String,
+}
+
+impl Wait {
+    /// Returns the key for sorting. The topics of users come first.
+    pub fn rank(&self) -> (bool, String, i32) {
+        (self.topic.starts_with("__"), self.topic.clone(), self.partition)
+    }
 }
 
 /// A topic on one broker. Rates are averages of a minute.

@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_replica_core::recovery::LogReport;
-use ottla_types::{Millis, TopicPartitionId, UNCLEAN_ELECTION_COMMAND};
+use ottla_replica_core::recovery::{LogReport, Loss};
+use ottla_types::{Millis, NodeId, TopicPartition, TopicPartitionId, UNCLEAN_ELECTION_COMMAND};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -12,6 +12,17 @@ use crate::{DiskState, registry::Registry};
 
 /// Time without a leader after which the log explains the wait, in ms.
 const WARN_AFTER_MS: i64 = 10_000;
+
+/// A replica whose partition has no leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitingReplica {
+    /// The partition.
+    pub name: TopicPartition,
+    /// The brokers of its replicas that are out of service.
+    pub absent: Vec<NodeId>,
+    /// The extent of this broker's log, as in `ends at offset 120`. Its election gives up all other records.
+    pub log: String,
+}
 
 /// The partitions of this broker that have no leader, and other replicas or a closed log.
 pub(crate) struct Leaderless {
@@ -62,25 +73,52 @@ impl Leaderless {
         reports
     }
 
+    /// Describes the logs of the [`reports`](Self::reports).
+    pub(crate) fn describe(&self) -> Vec<WaitingReplica> {
+        let image = self.registry.image();
+        let is_absent = |node: &NodeId| image.broker(*node).is_none_or(|broker| !broker.is_active());
+        let describe = |(id, report): (TopicPartitionId, LogReport)| {
+            let replica = self.registry.by_id(id)?;
+            let assigned = image.partition_by_id(id.topic, id.partition)?;
+            let absent = assigned.replicas.iter().copied().filter(is_absent).collect();
+            let log = extent(&report, replica.place().reader.problem());
+            Some(WaitingReplica { name: replica.name.clone(), absent, log })
+        };
+        self.reports().into_iter().filter_map(describe).collect()
+    }
+
     /// Tells the operator once why partitions still have no leader, and how to end the wait.
     pub(crate) fn warn_if_due(&self, now: Millis) {
         if self.waiting.lock().warn_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        let reports = self.reports();
-        let image = self.registry.image();
-        let Some(replica) = reports.first().and_then(|(id, _)| self.registry.by_id(*id)) else { return };
-        let Some(partition) = image.partition(&replica.name.topic, replica.name.partition) else { return };
-        let is_absent = |node: &&i32| image.broker(**node).is_none_or(|broker| !broker.is_active());
-        let absent: Vec<_> = partition.replicas.iter().filter(is_absent).collect();
-        let problem = replica.place().reader.problem().map(|it| format!(" ({it} on this broker)"));
+        let waiting = self.describe();
+        let Some(WaitingReplica { name, absent, log }) = waiting.first() else { return };
+        for WaitingReplica { name, absent, log } in &waiting[1..] {
+            tracing::info!("{name} has no leader. Its log on this broker {log}. Absent brokers: {absent:?}");
+        }
         tracing::warn!(
-            "Partitions without a leader: {}, such as {}{}. No available replica is known to have all committed \
-             records. Absent brokers: {absent:?}. Start them, or repair their log dirs. If that is impossible, \
-             `{UNCLEAN_ELECTION_COMMAND}` elects the best available replica, and gives up the records that it lacks",
-            reports.len(),
-            replica.name,
-            problem.unwrap_or_default()
+            "Partitions without a leader: {}, such as {name}, whose log on this broker {log}. No available replica \
+             is known to have all committed records. Absent brokers: {absent:?}. Start them, or restore lost files. \
+             If that is impossible, `{UNCLEAN_ELECTION_COMMAND}` elects the best available replica, and gives up \
+             the records that it lacks",
+            waiting.len(),
         );
+    }
+}
+
+/// Describes the offsets that a log has. `problem` names those that a closed log lacks.
+fn extent(report: &LogReport, problem: Option<String>) -> String {
+    let LogReport { start, end, .. } = report;
+    match (report.loss, problem) {
+        (Some(Loss::Closed { end, .. }), Some(problem)) => {
+            format!("ends at offset {end} and is closed ({problem})")
+        }
+        (Some(Loss::Closed { end, .. }), None) => format!("ends at offset {end} and was salvaged"),
+        (Some(Loss::Start { .. }), _) => {
+            format!("ends at offset {end} and has lost the offsets before {start}")
+        }
+        (Some(_), _) => format!("ends at offset {end} and has lost its later records"),
+        (None, _) => format!("ends at offset {end}"),
     }
 }

@@ -88,6 +88,7 @@ pub use controller::ControllerLink;
 pub use describe::{DescribedDir, DescribedLog, DirStatus};
 pub use fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
 pub use hang::DiskState;
+pub use leaderless::WaitingReplica;
 pub use manager::ReplicaManager;
 pub use mirrored::{CopyError, LogEnd};
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};

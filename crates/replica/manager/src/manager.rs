@@ -179,6 +179,12 @@ impl ReplicaManager {
         self.parts.leaderless.reports()
     }
 
+    /// Describes the logs of [`log_reports`](Self::log_reports) for an operator.
+    #[must_use]
+    pub fn waiting(&self) -> Vec<crate::WaitingReplica> {
+        self.parts.leaderless.describe()
+    }
+
     /// Waits until [`log_reports`](Self::log_reports) has a new report. Only one task may wait.
     pub async fn new_log_report(&self) {
         self.parts.leaderless.added().await;

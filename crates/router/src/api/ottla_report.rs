@@ -170,6 +170,7 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     }
     hide_states(ctx, report);
     report.topics.retain(|topic| sees_topic(&topic.name));
+    report.waits.retain(|wait| sees_topic(&wait.topic));
     report.other_letter_topics.retain(|topic| sees_topic(topic));
     report.undecided.retain(|(topic, _)| sees_topic(topic));
     // The growth is that of all topics of a group.
