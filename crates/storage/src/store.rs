@@ -79,8 +79,9 @@ struct Inner {
     db: RwLock<Option<DB>>,
     /// True if a write failed because the disk was full.
     refuses_writes: AtomicBool,
-    /// The newest write-ahead log whose name is synced. Locked during [`Store::sync`].
-    synced_name: Mutex<Option<PathBuf>>,
+    /// The write-ahead logs whose names are synced. `None` after a failed sync. Locked during
+    /// [`Store::sync`].
+    synced_logs: Mutex<Option<Vec<PathBuf>>>,
     /// True if the store was opened on a full disk. Its compactions would fail there, and stop all writes.
     is_cramped: AtomicBool,
     path: PathBuf,
@@ -107,7 +108,7 @@ impl Store {
         let inner = Inner {
             db: RwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
-            synced_name: Mutex::default(),
+            synced_logs: Mutex::new(Some(Vec::new())),
             is_cramped: AtomicBool::new(is_cramped),
             path: path.to_path_buf(),
             syncs: AtomicUsize::new(0),
@@ -161,21 +162,23 @@ impl Store {
     }
 
     /// Syncs all earlier changes, so that they survive a power cut. Other threads can write meanwhile.
+    ///
+    /// RocksDB has such a call, but Debian's build aborts the process if a write fails beside it. A synced
+    /// write is safe, but blocks all others, so it is only the fallback.
     pub fn sync(&self) -> Result<(), Fault> {
-        // RocksDB has such a call, but Debian's build aborts the process if a write fails beside it.
-        let Inner { path, synced_name, syncs, .. } = &*self.inner;
-        let mut synced_name = synced_name.lock();
+        let Inner { path, synced_logs, refuses_writes, syncs, .. } = &*self.inner;
+        let mut synced_logs = synced_logs.lock();
+        // Linux reports a failed write-back only once, so a second attempt would succeed without the data.
+        let known = synced_logs.take().ok_or_else(|| Fault::Broken { path: path.clone() })?;
+        let synced = (!refuses_writes.load(Ordering::Acquire)).then(|| sync_write_ahead_logs(path, &known));
+        let Some(logs) = synced.filter(|it| !it.as_ref().is_err_and(Fault::is_out_of_descriptors)) else {
+            *synced_logs = Some(known);
+            return self.changes().commit_synced();
+        };
+        *synced_logs = Some(logs?);
         syncs.fetch_add(1, Ordering::Relaxed);
-        let logs = write_ahead_logs(path).map_err(Fault::io("list", path))?;
-        // RocksDB deletes a log only after it has synced the tables with its contents.
-        logs.iter().try_for_each(|log| sync_data_if_there(log))?;
-        let newest = logs.into_iter().max();
-        if newest != *synced_name {
-            sync_path(path)?;
-            *synced_name = newest;
-        }
-        // Linux reports a failed write-back only once. If a synced write got the error, this write gets it.
-        self.changes().commit()
+        // If one of RocksDB's own syncs has got such a report instead, this write fails.
+        self.changes().commit().or_else(Fault::unless_temporary)
     }
 
     /// Begins a set of changes. They are written all together or not at all.
@@ -320,6 +323,17 @@ fn write_ahead_logs(path: &Path) -> io::Result<Vec<PathBuf>> {
         std::fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     files.retain(|file| file.extension().is_some_and(|kind| kind == "log"));
     Ok(files)
+}
+
+/// Syncs the write-ahead logs, and their names unless they are `known`. Returns the logs.
+fn sync_write_ahead_logs(path: &Path, known: &[PathBuf]) -> Result<Vec<PathBuf>, Fault> {
+    let logs = write_ahead_logs(path).map_err(Fault::io("list", path))?;
+    // RocksDB deletes a log only after it has synced the tables with its contents.
+    logs.iter().try_for_each(|log| sync_data_if_there(log))?;
+    if logs.iter().any(|log| !known.contains(log)) {
+        sync_path(path)?;
+    }
+    Ok(logs)
 }
 
 /// Writes the logs again in place, and syncs them. A sync alone would skip the pages of a failed sync.
@@ -496,6 +510,19 @@ mod tests {
             changes.commit_synced().expect("commits");
             assert_eq!(syncs(), before + u64::from(round), "did not sync before the write returned");
         }
+    }
+
+    #[test]
+    fn keeps_failing_when_a_sync_has_failed() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let store = Store::open(dir.path()).expect("opens");
+        store.sync().expect("syncs");
+        // A device cannot be synced.
+        let broken = dir.path().join("999999.log");
+        std::os::unix::fs::symlink("/dev/null", &broken).expect("links");
+        assert!(matches!(store.sync(), Err(Fault::Io { op: "sync", .. })));
+        std::fs::remove_file(broken).expect("removes");
+        assert!(matches!(store.sync(), Err(Fault::Broken { .. })));
     }
 
     /// A write that the last run did not sync must not depend on that run's log any more.

@@ -15,6 +15,7 @@ use crate::{
     names,
     reader::LogReader,
     scan::{At, HEADERS, Scanner, read_range},
+    survey::list_segments,
 };
 
 /// Maximum number of bytes that a read returns, unless its first batch is larger.
@@ -36,12 +37,7 @@ impl LogReader {
 
 /// Returns the last segment in a directory that begins at or before `offset`.
 fn segment_with(dir: &Path, offset: Offset) -> Option<PathBuf> {
-    let bases = fs::read_dir(dir).ok()?.flatten().filter_map(|entry| {
-        let name = entry.file_name();
-        let (base, kind) = names::parse_segment(name.to_str()?)?;
-        (kind == "log" && base <= offset).then_some(base)
-    });
-    Some(dir.join(names::segment(bases.max()?)))
+    list_segments(dir).ok()?.into_iter().rfind(|file| file.base <= offset).map(|file| file.path)
 }
 
 fn read(path: &Path, offset: Offset, max_bytes: usize) -> io::Result<Option<Bytes>> {

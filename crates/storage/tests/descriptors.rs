@@ -73,6 +73,17 @@ fn is_refused<T>(done: Result<T, Fault>) -> bool {
 }
 
 #[test]
+fn syncs_the_store_without_a_descriptor() {
+    let _alone = ALONE.lock();
+    let files = TestDir::new();
+    let (dir, _log) = create(&files);
+    let before = dir.store().syncs();
+    let _full = Full::new();
+    dir.store().sync().expect("syncs");
+    assert_eq!(dir.store().syncs(), before + 1);
+}
+
+#[test]
 fn truncates_completely_or_not_at_all() {
     let _alone = ALONE.lock();
     let files = TestDir::new();
