@@ -79,9 +79,16 @@ impl<'a> Ballot<'a> {
             return self.nodes(Presence::Silent).find(|node| self.members.contains(node));
         }
         let (member, base) = most_complete(members.clone())?;
-        // Other replicas may have lost first files whose records were never committed.
+        // Lost first files may have had uncommitted records, unless an intact log has deleted as many.
+        let deleted = self.reports().filter(|(_, log)| log.loss.is_none()).map(|(_, log)| log.start).max();
+        let continues = |log: &LogReport, other: &LogReport| {
+            let lacks_start = matches!(log.loss, Some(Loss::Start { .. })) && Some(log.start) > deleted;
+            log.end > other.end && log.contains(other) && !lacks_start
+        };
+        // The epochs may show it only by way of a third log, as when the member has deleted all its records.
         let longer = self.reports().filter(|(_, log)| {
-            log.end > base.end && log.contains(base) && !matches!(log.loss, Some(Loss::Start { .. }))
+            let is_between = |(_, third): Candidate<'_>| continues(third, base) && continues(log, third);
+            continues(log, base) || self.reports().any(is_between)
         });
         let (node, longest) = most_complete(longer.clone()).unwrap_or((member, base));
         let has_more = |(_, log): Candidate<'_>| match (log.loss, longest.loss) {

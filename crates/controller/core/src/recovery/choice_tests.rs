@@ -72,6 +72,21 @@ fn elects_another_replica_when_it_continues_the_members_log() {
     assert_eq!(winner(&[3], [&log(&[(2, 40)], 50), &member, &member]), Some(1), "it has deleted that log");
 }
 
+#[test]
+fn elects_a_replica_when_a_third_log_shows_that_it_continues() {
+    let all_deleted = log(&[], 125);
+    let longest = log(&[(4, 121), (5, 161)], 163);
+    assert_eq!(winner(&[3], [&longest, &all_deleted, &all_deleted]), Some(3), "no epoch shows it");
+    assert_eq!(winner(&[3], [&longest, &log(&[(4, 134)], 161), &all_deleted]), Some(1));
+}
+
+#[test]
+fn elects_another_replica_when_it_has_lost_only_deleted_records() {
+    let member = log(&[(2, 186)], 204);
+    let from = |start| LogReport { loss: Some(Loss::Start { former_start: 184 }), ..log(&[(2, start)], 217) };
+    assert_eq!([186, 187].map(|start| winner(&[3], [&from(start), &member, &member])), [Some(1), Some(3)]);
+}
+
 /// Broker 1 has missed the unclean election of epoch 5, and has deleted beyond the end of the new log.
 #[test]
 fn ignores_a_late_start_when_its_log_was_replaced() {
