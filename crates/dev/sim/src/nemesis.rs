@@ -20,7 +20,7 @@ use crate::{
 
 pub(crate) use majority::admit_change;
 use majority::is_dispensable;
-pub(crate) use rot::{has_damage, is_copyable};
+pub(crate) use rot::{has_damage, is_repairable};
 
 /// Relative probability of each kind of fault.
 #[derive(Debug)]

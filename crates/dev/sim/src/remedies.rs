@@ -7,13 +7,14 @@ use crate::{
     OPERATOR,
     log::Log,
     message::{Message, short},
-    nemesis::is_copyable,
+    nemesis::is_repairable,
     oracle::Cause,
     world::{End, World},
 };
 
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
+    forget_deleted_damage(world);
     // The operator takes one step at a time, and waits for the brokers that a salvage has restarted.
     let is_settled = world.known.brokers.iter().all(|id| is_in_service(world, *id));
     world.known.leaderless = if is_settled { world.oracle.needs_operator(&world.disks()) } else { None };
@@ -21,6 +22,14 @@ pub(crate) fn apply(world: &mut World) {
         salvage_last_copies(world);
     }
     abort_hanging_transactions(world);
+}
+
+/// Ends the corruption of records that another replica has deleted. Retention would soon delete them here,
+/// too.
+fn forget_deleted_damage(world: &mut World) {
+    for (tp, log) in world.nodes.values_mut().flat_map(|node| &mut node.disk.logs) {
+        log.damage = log.damage.split_off(&world.oracle.deleted_before(*tp));
+    }
 }
 
 fn is_in_service(world: &World, id: NodeId) -> bool {
@@ -82,11 +91,11 @@ fn salvage_last_copies(world: &mut World) {
 fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, last: Offset) -> bool {
     let oracle = &world.oracle;
     let damage = log.damage[&last];
-    // Compacted logs cannot be merged, so only a whole log without corruption can replace one.
-    let needs_refill = !is_copyable(world, tp, last);
+    // Only a whole log without corruption is a source for a refill.
+    let needs_refill = !is_repairable(world, tp, log, last);
     let is_stuck = |node: &NodeId| {
         let log = world.nodes.get(node).and_then(|it| it.disk.logs.get(&tp));
-        log.is_some_and(|log| log.damage.keys().any(|last| !is_copyable(world, tp, *last)))
+        log.is_some_and(|log| log.damage.keys().any(|last| !is_repairable(world, tp, log, *last)))
     };
     let are_all_stuck = oracle.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| {
         it.isr.iter().all(is_stuck) && it.replicas.iter().any(|other| *other != id && is_stuck(other))
@@ -109,5 +118,5 @@ fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, l
             && other.unconfirmed(last).and_then(|it| it.entry(last)) == log.entry(last)
     };
     let mut logs = world.nodes.values().filter_map(|node| node.disk.logs.get(&tp));
-    last < oracle.deleted_before(tp) || (has_reason && !logs.any(is_source))
+    has_reason && !logs.any(is_source)
 }

@@ -170,7 +170,7 @@ pub struct Wait {
     pub partition: i32,
     /// The brokers of its replicas that are out of service.
     pub absent: Vec<i32>,
-    /// The extent of this broker's log, as in `ends at offset 120`.
+    /// The extent of this broker's log, as in `ends before offset 120`.
     pub log: String,
 }
 

@@ -13,6 +13,9 @@ use crate::{DiskState, registry::Registry};
 /// Time without a leader after which the log explains the wait, in ms.
 const WARN_AFTER_MS: i64 = 10_000;
 
+/// Number of partitions whose logs that explanation describes.
+const LOGGED_WAITS: usize = 100;
+
 /// A replica whose partition has no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingReplica {
@@ -20,7 +23,8 @@ pub struct WaitingReplica {
     pub name: TopicPartition,
     /// The brokers of its replicas that are out of service.
     pub absent: Vec<NodeId>,
-    /// The extent of this broker's log, as in `ends at offset 120`. Its election gives up all other records.
+    /// The extent of this broker's log, as in `ends before offset 120`. Its election gives up all other
+    /// records.
     pub log: String,
 }
 
@@ -94,7 +98,7 @@ impl Leaderless {
         }
         let waiting = self.describe();
         let Some(WaitingReplica { name, absent, log }) = waiting.first() else { return };
-        for WaitingReplica { name, absent, log } in &waiting[1..] {
+        for WaitingReplica { name, absent, log } in waiting.iter().take(LOGGED_WAITS).skip(1) {
             tracing::info!("{name} has no leader. Its log on this broker {log}. Absent brokers: {absent:?}");
         }
         tracing::warn!(
@@ -112,13 +116,13 @@ fn extent(report: &LogReport, problem: Option<String>) -> String {
     let LogReport { start, end, .. } = report;
     match (report.loss, problem) {
         (Some(Loss::Closed { end, .. }), Some(problem)) => {
-            format!("ends at offset {end} and is closed ({problem})")
+            format!("ends before offset {end} and is closed ({problem})")
         }
-        (Some(Loss::Closed { end, .. }), None) => format!("ends at offset {end} and was salvaged"),
+        (Some(Loss::Closed { end, .. }), None) => format!("ends before offset {end} and was salvaged"),
         (Some(Loss::Start { .. }), _) => {
-            format!("ends at offset {end} and has lost the offsets before {start}")
+            format!("ends before offset {end} and has lost the offsets before {start}")
         }
-        (Some(_), _) => format!("ends at offset {end} and has lost its later records"),
-        (None, _) => format!("ends at offset {end}"),
+        (Some(_), _) => format!("ends before offset {end} and has lost its later records"),
+        (None, _) => format!("ends before offset {end}"),
     }
 }

@@ -11,6 +11,8 @@ use crate::{PlantedFault, env::Env};
 /// Damage of one batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Damage {
+    /// False if the batch cannot be written again in place, as on a bad sector.
+    pub(crate) is_writable: bool,
     /// True if the running process knows the damage.
     pub(crate) is_found: bool,
     /// Number of allowed removals of copies before the damage.
@@ -85,7 +87,11 @@ impl Log {
     /// Replaces the damaged batch that ends at `last`, if `copy` has its old bytes.
     pub(crate) fn repair(&mut self, last: Offset, copy: &Batch) -> Copied {
         let is_equal = |own: &Batch| own.content == copy.content && own.stored == copy.stored;
-        if self.damage.contains_key(&last) && !self.batch_at(last).is_some_and(is_equal) {
+        if self
+            .damage
+            .get(&last)
+            .is_some_and(|it| !it.is_writable || !self.batch_at(last).is_some_and(is_equal))
+        {
             return Copied::OtherBytes;
         }
         self.damage.remove(&last);

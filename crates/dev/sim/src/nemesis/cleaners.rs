@@ -2,7 +2,7 @@
 
 use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
-use crate::{PlantedFault, message::short, skew::Skew, world::World};
+use crate::{PlantedFault, message::short, oracle::stored_values, skew::Skew, world::World};
 
 /// Compacts some replicas of the topics with `cleanup.policy=compact`.
 pub(super) fn run(world: &mut World) {
@@ -24,14 +24,20 @@ fn compact(world: &mut World, id: NodeId, tp: TopicPartitionId, now: Millis) -> 
     let replica = node.broker.as_ref()?.replicas.get(&tp)?;
     let end = node.disk.logs.get(&tp)?.cleanable_end(&replica.partition, now)?;
     let assigned = world.oracle.image.partition_by_id(tp.topic, tp.partition)?;
-    // A run is much shorter than `delete.retention.ms`. Within that time, every replica in the ISR would have
-    // received, synced and compacted these records.
-    let is_cleaned = |node: &NodeId| world.disks().log(*node, tp).is_some_and(|log| log.cleaned_to >= end);
-    let has_expired = assigned.isr.iter().all(|node| *node == id || is_cleaned(node));
+    // A run is much shorter than `delete.retention.ms`. It assumes that this time is enough for each replica
+    // in the ISR to sync and compact these records, and for each former replica to delete its log.
+    let has_expired = world.nodes.iter().filter(|(other, _)| **other != id).all(|(other, node)| {
+        node.disk.logs.get(&tp).is_none_or(|log| {
+            assigned.is_replica(*other) && (!assigned.is_in_sync(*other) || log.cleaned_to >= end)
+        })
+    });
     let may_forget = assigned.may_forget_deletions() || world.has(PlantedFault::ForgetDeletions);
     let node = world.nodes.get_mut(&id)?;
     let partition = &mut node.broker.as_mut()?.replicas.get_mut(&tp)?.partition;
-    let changed = node.disk.logs.get_mut(&tp)?.compact(partition, (end, now), !(has_expired && may_forget));
+    let log = node.disk.logs.get_mut(&tp)?;
+    let before = stored_values(log);
+    let changed = log.compact(partition, (end, now), !(has_expired && may_forget));
+    assert_eq!(stored_values(log), before, "node {id} has compacted {tp:?} up to {end}");
     world.oracle.compacted += changed;
     world.trace_line(id, &format!("compacts {} up to {end}, and changes {changed} batches", short(tp)));
     Some(())

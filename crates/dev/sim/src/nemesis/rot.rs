@@ -3,7 +3,11 @@
 use ottla_metadata::Partition;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
 
-use crate::{log::Damage, message::short, world::World};
+use crate::{
+    log::{Damage, Log},
+    message::short,
+    world::World,
+};
 
 /// Damages batches on some replicas of the node's partitions.
 pub(super) fn rot(world: &mut World, node: NodeId) {
@@ -27,11 +31,13 @@ pub(crate) fn has_damage(world: &World) -> bool {
     world.nodes.values().flat_map(|node| node.disk.logs.values()).any(|log| !log.damage.is_empty())
 }
 
-/// True unless compaction has given the replicas different bytes for the batch that ends at `last`.
-pub(crate) fn is_copyable(world: &World, tp: TopicPartitionId, last: Offset) -> bool {
+/// True if the corrupt batch that ends at `last` can be replaced in place. Compaction prevents that as soon
+/// as one replica has other bytes, because a repair uses the first copy that it gets.
+pub(crate) fn is_repairable(world: &World, tp: TopicPartitionId, log: &Log, last: Offset) -> bool {
     let logs = world.nodes.values().filter_map(|node| node.disk.logs.get(&tp));
-    let mut copies = logs.filter_map(|log| log.files().batch_at(last)).map(|batch| &batch.stored);
-    copies.next().is_none_or(|first| copies.all(|other| other == first))
+    let mut copies = logs.filter_map(|other| other.files().batch_at(last));
+    let own = log.batch_at(last).map(|batch| &batch.stored);
+    log.damage[&last].is_writable && copies.all(|copy| Some(&copy.stored) == own)
 }
 
 /// Damages a committed batch, if another replica has a healthy and synced copy.
@@ -58,7 +64,7 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
             let stays = log
                 .damage
                 .iter()
-                .all(|(at, damage)| *at != last && (!damage.is_found || is_copyable(world, tp, *at)));
+                .all(|(at, damage)| *at != last && (!damage.is_found || is_repairable(world, tp, log, *at)));
             let is_open = world.nodes[*node].broker.as_ref().is_some_and(|it| it.replicas.contains_key(&tp));
             let is_kept = if counts_absent { log.is_whole_to(last) } else { is_open };
             stays && is_kept && log.entry(last) == Some(entry) && log.durable_end() > last
@@ -70,7 +76,12 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
         && replica.map_or(partition.leader == victim && partition.awaits_sync(), |it| {
             it.partition.awaited_sync().is_some()
         });
-    let damage = Damage { follows_scrub, is_found: false, removals: world.oracle.removals(tp).len() };
+    let damage = Damage {
+        is_writable: world.rng.permille(800),
+        follows_scrub,
+        is_found: false,
+        removals: world.oracle.removals(tp).len(),
+    };
     world.nodes.get_mut(&victim)?.disk.logs.get_mut(&tp)?.damage.insert(last, damage);
     world.trace_line(victim, &format!("{}@{last} rots: {damage:?}", short(tp)));
     Some(())

@@ -7,7 +7,7 @@ use ottla_replica_core::Marker;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
-use crate::log::{Batch, Payload};
+use crate::log::{Batch, Log, Payload};
 
 type Record<'a> = (Offset, &'a Bytes, Option<&'a Bytes>);
 
@@ -23,19 +23,27 @@ impl Oracle {
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let is_exempt = !self.variant.compacts
-            || self.partitions.get(&tp).is_none_or(|it| it.unclean.has_lost() || it.deleted > 0);
+            || self
+                .partitions
+                .get(&tp)
+                .is_none_or(|it| it.unclean.has_lost() || it.awaits_unclean() || it.deleted > 0);
         let Some(log) = disks.log(node, tp).filter(|log| !is_exempt && log.start() == 0) else {
             return Ok(());
         };
         let batches = log.read(0, log.end(), usize::MAX);
         let written = last_values(&batches, |it| (it.facts.base_offset..=it.facts.last_offset).collect());
-        let stored = last_values(&batches, Batch::stored_offsets);
+        let stored = stored_values(log);
         if stored == written {
             return Ok(());
         }
         let what = format!("{tp:?}: node {node} has the values at {stored:?} instead of {written:?}");
         wrong("compaction-keeps-last-values", what)
     }
+}
+
+/// Returns the [`last_values`] of the stored records. No compaction may change them.
+pub(crate) fn stored_values(log: &Log) -> [Vec<Offset>; 2] {
+    last_values(&log.read(log.start(), log.end(), usize::MAX), Batch::stored_offsets)
 }
 
 /// Returns the offsets of the last committed value of each key, and those of records in open transactions.

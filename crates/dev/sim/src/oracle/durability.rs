@@ -179,7 +179,8 @@ impl Oracle {
         let is_excused =
             |member: &NodeId| self.damaged.contains(member) && durability.is_hit(*member, end - 1);
         for member in partition.isr.iter().filter(|member| !is_excused(member)) {
-            let durable = disks.log(*member, tp).map_or(0, |log| log.files().durable_end());
+            let durable =
+                disks.stored_log(*member, tp, self.damaged.contains(member)).map_or(0, Log::durable_end);
             if durable < end {
                 let what =
                     format!("{tp:?}: {end} is acknowledged, and the disk of node {member} holds {durable}");

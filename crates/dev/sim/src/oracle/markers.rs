@@ -35,7 +35,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Notes the transactions to which the substitutes in the log of a new leader give another outcome.
+    /// Notes the transactions to which the substitutes in the log of a new leader give another outcome. Only
+    /// a guess may do that, or the substitute for a marker that was never committed.
     pub(super) fn note_substitutes(
         &mut self,
         node: NodeId,
@@ -47,14 +48,19 @@ impl Oracle {
         for (batch, own) in with_markers(log, log.start()) {
             let Some(own) = own.filter(Batch::is_filler) else { continue };
             let original = original_marker(&history.batches, &batch, log);
-            if outcome(Some(&own)) != outcome(original) && (original.is_none() || own.is_guess()) {
-                if let (Some(Marker::Commit), Payload::Copies { transaction, .. }) =
-                    (outcome(Some(&own)), &*batch.payload)
-                {
-                    self.transactions.decided(*transaction, true)?;
-                }
-                self.transactions.lost(&batch);
+            if outcome(Some(&own)) == outcome(original) {
+                continue;
             }
+            if original.is_some() && !own.is_guess() && batch.facts.base_offset >= log.local_start() {
+                let what = format!("{tp:?}: node {node} leads with {own:?} instead of {original:?}");
+                return wrong("salvage-keeps-outcomes", what);
+            }
+            if let (Some(Marker::Commit), Payload::Copies { transaction, .. }) =
+                (outcome(Some(&own)), &*batch.payload)
+            {
+                self.transactions.decided(*transaction, true)?;
+            }
+            self.transactions.lost(&batch);
         }
         Ok(())
     }

@@ -60,6 +60,7 @@ use crate::{
 };
 
 pub use balance::BalanceCounts;
+pub(crate) use compaction::stored_values;
 pub(crate) use durability::Cause;
 
 /// A failed check.
@@ -90,6 +91,12 @@ impl Disks<'_> {
 
     pub(crate) fn log(&self, node: NodeId, tp: TopicPartitionId) -> Option<&Log> {
         self.disk(node)?.logs.get(&tp)
+    }
+
+    /// Like [`log`](Self::log), but returns the files of a closed log while no controller can know of its
+    /// loss.
+    fn stored_log(&self, node: NodeId, tp: TopicPartitionId, is_unreported: bool) -> Option<&Log> {
+        self.log(node, tp).map(|log| if is_unreported { log.files() } else { log })
     }
 }
 

@@ -414,7 +414,7 @@ impl Oracle {
             return Ok(());
         }
         let is_damaged = self.damaged.contains(&member);
-        let log = disks.log(member, tp).map(|log| if is_damaged { log.files() } else { log });
+        let log = disks.stored_log(member, tp, is_damaged);
         let is_excused = |offset| is_damaged && history.durability.is_hit(member, offset);
         let mut lacked = (from..to.min(history.end())).filter_map(|at| history.lacks(log, at, at + 1));
         let is_source_gap = |offset| history.is_gap(offset) && history.copies.gaps.contains(&offset);

@@ -227,8 +227,11 @@ impl Oracle {
             let mut deleted = Vec::new();
             if has_lost_start && log.remote_start().is_none() {
                 history.deleted = history.deleted.max(log.start().min(history.end()));
-                deleted
-                    .extend(history.batches.iter().filter(|it| it.facts.last_offset < log.start()).cloned());
+                if history.durability.is_hit(node, log.start() - 1) {
+                    deleted.extend(
+                        history.batches.iter().filter(|it| it.facts.last_offset < log.start()).cloned(),
+                    );
+                }
             }
             election.allowed |= has_lost_start && log.remote_start().is_some();
             let kept = history.kept_by(Some(log));
@@ -338,7 +341,7 @@ impl Oracle {
             let has_dead = self.balance.dead.iter().any(|node| old.is_replica(*node));
             let allowed = is_enabled
                 || is_asked(Risk::UncleanElection)
-                || (is_asked(Risk::EndOfWait) && (history.durability.lacks_files() || !has_dead));
+                || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
                 // A hung disk, old metadata or lost messages can keep a broker from reporting its log.
@@ -352,7 +355,10 @@ impl Oracle {
             // After the timeout, the election need not wait for a replica that stays away.
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
-            let is_due = |node: &NodeId| !((has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
+            // Unless a broker is dead, the operator chooses between logs that contradict each other.
+            let is_chosen = is_asked(Risk::EndOfWait) && !has_dead;
+            let is_due =
+                |node: &NodeId| !(is_chosen || (has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
