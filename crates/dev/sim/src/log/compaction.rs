@@ -111,7 +111,7 @@ impl Log {
         if !self.is_sound(self.start..end) {
             return 0;
         }
-        self.sync_to(end);
+        self.sync_to(self.end);
         self.checkpoint_recovery_point();
         self.cleaned_to = end;
         let facts = CleaningFacts {

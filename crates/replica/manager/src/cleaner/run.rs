@@ -81,8 +81,9 @@ impl Run<'_> {
 
     fn try_clean(&self) -> Result<Cleaned, End> {
         let Taken { place, segments, dirtiness: Dirtiness { first_dirty, end, .. }, .. } = self.log;
-        // A cleaning deletes records that newer records replace. So the newer records must be on disk first.
-        place.reader.sync_up_to(*end)?;
+        // A cleaning deletes records that newer records replace, so the newer ones must be on disk first. So
+        // must the markers of their transactions, which can be anywhere after `end`.
+        place.reader.sync_up_to(place.reader.log_end())?;
         let mut buffer = Vec::new();
         let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts()?);
         if !self.may_forget_deletions() {

@@ -95,7 +95,8 @@ fn reaches_last_old_batch_when_an_empty_segment_follows() {
     assert_eq!((last.base_offset, last.records_count), (9, 0));
 }
 
-/// A power cut could otherwise lose the new record of a key, after the cleaning has removed the old one.
+/// A power cut could otherwise lose the new record of a key, or its commit marker in the active segment,
+/// after the cleaning has removed the old record.
 #[test]
 fn syncs_newer_records_before_it_removes_older_ones() {
     let node = Node::new();
@@ -110,8 +111,9 @@ fn syncs_newer_records_before_it_removes_older_ones() {
         text.split_whitespace().last().expect("a line").parse::<Offset>().expect("an offset")
     };
     assert_eq!(recovery_point(), 0);
+    let end = replica.view().log_end;
     manager.compact_logs();
-    assert!(recovery_point() >= 10);
+    assert_eq!(recovery_point(), end);
 }
 
 #[test]
