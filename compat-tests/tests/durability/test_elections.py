@@ -68,6 +68,17 @@ def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
     numbers.assert_everywhere(28)
 
 
+def test_elects_another_replica_when_the_leader_has_lost_its_oldest_file(new_machines):
+    """The leader has stopped last, so it is the only member."""
+    machines, numbers = start(new_machines, 2, timeout_ms=3_600_000)
+    leader, follower = machines.brokers
+    machines.terminate(follower)
+    machines.terminate(leader)
+    DAMAGES["removed first segment"](leader.segments(TOPIC))
+    machines.boot()
+    numbers.assert_everywhere(20)
+
+
 # ---- the operator decides about lost files
 
 
@@ -153,7 +164,8 @@ def test_waits_for_the_operator_when_the_leader_stays_away(new_machines, min_isr
     crash_and_leave_leader_away(machines, numbers)
     follower = machines.nodes[3]
     numbers.assert_no_election(follower)
-    price = f"In {TOPIC}-0, broker 2 is absent; the log of broker 3 ends before offset 20."
+    price = f"In {TOPIC}-0, broker 2 is absent; the log of broker 3 ends before offset 20"
+    price += ", but had left the ISR earlier." if min_isr == 1 else "."
     machines.until("the price in the status", lambda: price in str(balancing.run(follower, "status", "--json").json))
     numbers.elect_uncleanly()
     machines.until("a new leader", lambda: numbers.leader(follower) == follower.number)

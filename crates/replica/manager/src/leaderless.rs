@@ -85,7 +85,11 @@ impl Leaderless {
             let replica = self.registry.by_id(id)?;
             let assigned = image.partition_by_id(id.topic, id.partition)?;
             let absent = assigned.replicas.iter().copied().filter(is_absent).collect();
-            let log = extent(&report, replica.place().reader.problem());
+            let mut log = extent(&report, replica.place().reader.problem());
+            let node = self.registry.node;
+            if !assigned.is_eligible(node) && !assigned.last_known_elr.contains(&node) {
+                log.push_str(", but had left the ISR earlier");
+            }
             Some(WaitingReplica { name: replica.name.clone(), absent, log })
         };
         self.reports().into_iter().filter_map(describe).collect()
@@ -103,7 +107,7 @@ impl Leaderless {
         }
         tracing::warn!(
             "Partitions without a leader: {}, such as {name}, whose log on this broker {log}. No available replica \
-             is known to have all committed records. Absent brokers: {absent:?}. Start them, or restore lost files. \
+             is known to have all committed records. Absent brokers: {absent:?}. Start any that you can, or restore lost files. \
              If that is impossible, `{UNCLEAN_ELECTION_COMMAND}` elects the best available replica, and gives up \
              the records that it lacks",
             waiting.len(),

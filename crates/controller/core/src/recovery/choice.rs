@@ -81,9 +81,11 @@ impl<'a> Ballot<'a> {
         let (member, base) = most_complete(members.clone())?;
         // Lost first files may have had uncommitted records, unless an intact log has deleted as many.
         let deleted = self.reports().filter(|(_, log)| log.loss.is_none()).map(|(_, log)| log.start).max();
+        let has_lost_start = |log: &LogReport| matches!(log.loss, Some(Loss::Start { .. }));
         let continues = |log: &LogReport, other: &LogReport| {
-            let lacks_start = matches!(log.loss, Some(Loss::Start { .. })) && Some(log.start) > deleted;
-            log.end > other.end && log.contains(other) && !lacks_start
+            let begins_earlier = has_lost_start(other) && log.loss.is_none() && log.start < other.start;
+            let is_doubtful = has_lost_start(log) && Some(log.start) > deleted;
+            (log.end > other.end || begins_earlier) && log.contains(other) && !is_doubtful
         };
         // The epochs may show it only by way of a third log, as when the member has deleted all its records.
         let longer = self.reports().filter(|(_, log)| {

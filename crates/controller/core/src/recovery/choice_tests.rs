@@ -87,6 +87,15 @@ fn elects_another_replica_when_it_has_lost_only_deleted_records() {
     assert_eq!([186, 187].map(|start| winner(&[3], [&from(start), &member, &member])), [Some(1), Some(3)]);
 }
 
+#[test]
+fn elects_an_equal_log_when_the_member_lacks_its_start() {
+    let member = LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(&[(1, 10)], 30) };
+    assert_eq!(
+        [30, 29].map(|end| winner(&[3], [&log(&[], 0), &log(&[(1, 0)], end), &member])),
+        [Some(2), Some(3)]
+    );
+}
+
 /// Broker 1 has missed the unclean election of epoch 5, and has deleted beyond the end of the new log.
 #[test]
 fn ignores_a_late_start_when_its_log_was_replaced() {
