@@ -35,7 +35,8 @@ pub(crate) fn has_damage(world: &World) -> bool {
 /// as one replica has other bytes, because a repair uses the first copy that it gets.
 pub(crate) fn is_repairable(world: &World, tp: TopicPartitionId, log: &Log, last: Offset) -> bool {
     let logs = world.nodes.values().filter_map(|node| node.disk.logs.get(&tp));
-    let mut copies = logs.filter_map(|other| other.files().batch_at(last));
+    let mut copies =
+        logs.filter_map(|other| other.files().batch_at(last).or_else(|| other.unconfirmed(last)));
     let own = log.batch_at(last).map(|batch| &batch.stored);
     log.damage[&last].is_writable && copies.all(|copy| Some(&copy.stored) == own)
 }

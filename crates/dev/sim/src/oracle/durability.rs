@@ -8,7 +8,7 @@ use std::{
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, wrong};
+use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::{disk::Destroyed, log::Log};
 
 /// The reason why a disk lacks records.
@@ -135,6 +135,17 @@ impl Durability {
     }
 }
 
+impl History {
+    /// Notes that the `min.insync.replicas` in `image` has applied to the committed records.
+    pub(super) fn note_minimum(&mut self, tp: TopicPartitionId, image: &Image) {
+        let Some(topic) = image.topic_by_id(tp.topic) else { return };
+        let Some(partition) = topic.partition(tp.partition) else { return };
+        let staying = partition.replicas.len() - partition.newcomers().count();
+        let copies = crate::broker::rules(image, &topic.name).min_insync_replicas.min(staying);
+        self.durability.note_minimum(self.end(), copies);
+    }
+}
+
 impl Oracle {
     /// Checks that the records before `end` survive a power cut of the leader. With `always`, they must
     /// survive a power cut of all nodes, whichever in-sync replica leads next.
@@ -201,11 +212,7 @@ impl Oracle {
     /// Notes the `min.insync.replicas` of each partition in an image that a decision replaces.
     pub(super) fn note_minimums(&mut self, image: &Image) {
         for (tp, history) in &mut self.partitions {
-            let Some(topic) = image.topic_by_id(tp.topic) else { continue };
-            let Some(partition) = topic.partition(tp.partition) else { continue };
-            let staying = partition.replicas.len() - partition.newcomers().count();
-            let copies = crate::broker::rules(image, &topic.name).min_insync_replicas.min(staying);
-            history.durability.note_minimum(history.end(), copies);
+            history.note_minimum(*tp, image);
         }
     }
 

@@ -381,6 +381,10 @@ impl Oracle {
                 self.shares.committed(topic.map_or("", |topic| &topic.name), elected, &batch);
             }
         }
+        // As in Kafka, a higher `min.insync.replicas` applies only once the leader has that metadata.
+        if let Some(broker) = disks.0.get(&node).and_then(|it| it.broker.as_ref()) {
+            self.partitions.entry(tp).or_default().note_minimum(tp, &broker.image);
+        }
         self.note_replacements(tp, disks);
         self.in_sync_have_all(tp, epoch, (known, to), disks)
     }

@@ -16,7 +16,12 @@ use ottla_metadata::{Fact, Image, Partition, directory};
 use ottla_replica_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId, is_internal_topic};
 
-use super::{Disks, Oracle, Violation, partition::History, waits::members, wrong};
+use super::{
+    Disks, Oracle, Violation,
+    partition::History,
+    waits::{lacks_proof, members},
+    wrong,
+};
 use crate::{
     broker::UNCLEAN_ELECTION,
     env::Risk,
@@ -299,6 +304,10 @@ impl Oracle {
             return Ok(());
         };
         let was_committed = |offset| match log.entry(offset) {
+            // The election of a salvaged log has given its later records a new epoch.
+            Some(entry) if history.unclean.epochs.contains(&entry.leader_epoch) => {
+                history.unclean.is_lost(offset, entry.content, entry.index)
+            }
             Some(entry) => {
                 history.unclean.lost.contains(&(offset, entry.content, entry.index, entry.leader_epoch))
             }
@@ -338,7 +347,6 @@ impl Oracle {
                 before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true");
             let history = self.partitions.entry(*tp).or_default();
             // An election that only ends the wait for a dead broker must not excuse a faulty move.
-            let has_dead = self.balance.dead.iter().any(|node| old.is_replica(*node));
             let allowed = is_enabled
                 || is_asked(Risk::UncleanElection)
                 || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
@@ -355,8 +363,8 @@ impl Oracle {
             // After the timeout, the election need not wait for a replica that stays away.
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
-            // Unless a broker is dead, the operator chooses between logs that contradict each other.
-            let is_chosen = is_asked(Risk::EndOfWait) && !has_dead;
+            // No report shows which of two contradicting logs has the committed records.
+            let is_chosen = is_asked(Risk::EndOfWait) && lacks_proof(*tp, old, disks);
             let is_due =
                 |node: &NodeId| !(is_chosen || (has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();

@@ -37,7 +37,7 @@ pub(super) fn members(partition: &Partition) -> Vec<NodeId> {
 }
 
 /// True if the disks do not show which log has all committed records.
-fn lacks_proof(tp: TopicPartitionId, partition: &Partition, disks: &Disks<'_>) -> bool {
+pub(super) fn lacks_proof(tp: TopicPartitionId, partition: &Partition, disks: &Disks<'_>) -> bool {
     let logs = |nodes: &[NodeId]| nodes.iter().filter_map(|node| disks.log(*node, tp)).collect::<Vec<_>>();
     let is_intact = |log: &&Log| matches!(log.loss, None | Some(Loss::Start { .. }));
     let (intact, broken): (Vec<_>, Vec<_>) = logs(&members(partition)).into_iter().partition(is_intact);
