@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
-use ottla_replica_core::recovery::Loss;
+use ottla_replica_core::recovery::{LogReport, Loss};
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId, is_internal_topic};
 
 use super::{
@@ -113,8 +113,12 @@ impl History {
 
     /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
     fn beats(&self, other: &Log, is_member: bool, winner: &Log) -> bool {
+        // A report has only the last epochs, which may not reach back to the end of the winner's log.
+        let later_epochs =
+            other.epochs().entries().iter().filter(|(_, first)| (winner.end()..other.end()).contains(first));
         let is_visible = match other.loss {
             Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
+            _ if !is_member && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
             // If all records of the winner are deleted, no epoch shows that an older log continues it.
             _ => is_member || winner.start() < winner.end() || other.start() >= winner.end(),
         };
