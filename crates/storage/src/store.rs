@@ -178,7 +178,7 @@ impl Store {
         *synced_logs = Some(logs?);
         syncs.fetch_add(1, Ordering::Relaxed);
         // If one of RocksDB's own syncs has got such a report instead, this write fails.
-        self.changes().commit().or_else(Fault::unless_temporary)
+        self.changes().commit()
     }
 
     /// Begins a set of changes. They are written all together or not at all.
