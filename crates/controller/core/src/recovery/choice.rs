@@ -79,13 +79,11 @@ impl<'a> Ballot<'a> {
             return self.nodes(Presence::Silent).find(|node| self.members.contains(node));
         }
         let (member, base) = most_complete(members.clone())?;
-        // Lost first files may have had uncommitted records, unless an intact log has deleted as many.
-        let deleted = self.reports().filter(|(_, log)| log.loss.is_none()).map(|(_, log)| log.start).max();
         let has_lost_start = |log: &LogReport| matches!(log.loss, Some(Loss::Start { .. }));
         let continues = |log: &LogReport, other: &LogReport| {
             let begins_earlier = has_lost_start(other) && log.loss.is_none() && log.start < other.start;
-            let is_doubtful = has_lost_start(log) && Some(log.start) > deleted;
-            (log.end > other.end || begins_earlier) && log.contains(other) && !is_doubtful
+            // Other replicas may have lost first files whose records were never committed.
+            (log.end > other.end || begins_earlier) && log.contains(other) && !has_lost_start(log)
         };
         // The epochs may show it only by way of a third log, as when the member has deleted all its records.
         let longer = self.reports().filter(|(_, log)| {

@@ -80,11 +80,12 @@ fn elects_a_replica_when_a_third_log_shows_that_it_continues() {
     assert_eq!(winner(&[3], [&longest, &log(&[(4, 134)], 161), &all_deleted]), Some(1));
 }
 
+/// Broker 2 has missed an unclean election, so its late start does not show that those records are deleted.
 #[test]
-fn elects_another_replica_when_it_has_lost_only_deleted_records() {
-    let member = log(&[(2, 186)], 204);
-    let from = |start| LogReport { loss: Some(Loss::Start { former_start: 184 }), ..log(&[(2, start)], 217) };
-    assert_eq!([186, 187].map(|start| winner(&[3], [&from(start), &member, &member])), [Some(1), Some(3)]);
+fn ignores_a_longer_log_when_it_has_lost_its_oldest_files() {
+    let lacking = |epochs, end| LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(epochs, end) };
+    let member = lacking(&[(1, 5), (5, 10)], 20);
+    assert_eq!(winner(&[3], [&lacking(&[(5, 22)], 30), &log(&[(3, 32)], 39), &member]), Some(3));
 }
 
 #[test]

@@ -51,7 +51,10 @@ impl Oracle {
             if outcome(Some(&own)) == outcome(original) {
                 continue;
             }
-            if original.is_some() && !own.is_guess() && batch.facts.base_offset >= log.local_start() {
+            // A log that continues after the bucket aborts the transactions that are open there (OT-34).
+            let is_remote_abort =
+                batch.facts.base_offset < log.local_start() && outcome(Some(&own)) == Some(Marker::Abort);
+            if original.is_some() && !own.is_guess() && !is_remote_abort {
                 let what = format!("{tp:?}: node {node} leads with {own:?} instead of {original:?}");
                 return wrong("salvage-keeps-outcomes", what);
             }

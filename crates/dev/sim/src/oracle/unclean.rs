@@ -114,11 +114,14 @@ impl History {
     /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
     fn beats(&self, other: &Log, is_member: bool, winner: &Log) -> bool {
         // A report has only the last epochs, which may not reach back to the end of the winner's log.
+        let from = other.start().max(winner.end() - 1);
         let later_epochs =
-            other.epochs().entries().iter().filter(|(_, first)| (winner.end()..other.end()).contains(first));
+            other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
         let is_visible = match other.loss {
             Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
             _ if !is_member && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
+            // Nothing shows whether the records in its lost files were committed.
+            Some(Loss::Start { .. }) if !is_member => false,
             // If all records of the winner are deleted, no epoch shows that an older log continues it.
             _ => is_member || winner.start() < winner.end() || other.start() >= winner.end(),
         };
@@ -369,8 +372,11 @@ impl Oracle {
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
             // No report shows which of two contradicting logs has the committed records.
             let is_chosen = is_asked(Risk::EndOfWait) && lacks_proof(*tp, old, disks);
-            let is_due =
-                |node: &NodeId| !(is_chosen || (has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node));
+            let members = members(old);
+            let is_due = |node: &NodeId| {
+                !((is_chosen && !members.contains(node))
+                    || (has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node))
+            };
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
@@ -378,7 +384,6 @@ impl Oracle {
                 due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
             unclean.skipped_logs |= allowed || has_skipped;
-            let members = members(old);
             unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, members, has_skipped });
             self.recoveries += usize::from(!allowed);
         }
