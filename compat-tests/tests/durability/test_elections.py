@@ -68,7 +68,7 @@ def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
     numbers.assert_everywhere(28)
 
 
-def test_elects_another_replica_when_the_leader_has_lost_its_oldest_file(new_machines):
+def test_elects_a_follower_when_the_leader_lacks_its_start(new_machines):
     """The leader has stopped last, so it is the only member."""
     machines, numbers = start(new_machines, 2, timeout_ms=3_600_000)
     leader, follower = machines.brokers
