@@ -89,9 +89,10 @@ impl Partition {
     /// Sets all records aside. The loss lasts until the replica has caught up.
     pub(super) fn start_over(&mut self, out: &mut Effects) {
         if self.leader().is_none() {
+            // If a loss has moved the log start, the leader may have earlier records.
+            out.start_over_at = Some(if self.must_refill() { 0 } else { self.log_start });
             self.loss.get_or_insert_with(|| Box::new(Loss::End));
             out.keeps_files = true;
-            out.start_over_at = Some(self.position().log_start);
             out.moved = true;
         }
     }
@@ -210,6 +211,13 @@ mod tests {
             let mut partition = broken(Loss::Start { former_start: 0 });
             assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start }).start_over_at, start_over_at);
             assert_eq!(partition.must_refill(), start_over_at.is_some());
+        }
+    }
+
+    #[test]
+    fn refills_its_oldest_records_when_a_repair_starts_over() {
+        for (loss, start) in [(Loss::Start { former_start: 3 }, 0), (SALVAGED, 0), (Loss::End, 10)] {
+            assert_eq!(on(&mut broken(loss), Event::StartOver).start_over_at, Some(start), "{loss:?}");
         }
     }
 
