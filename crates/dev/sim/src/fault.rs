@@ -122,6 +122,8 @@ faults! {
     ForgetTimeouts = "forget-timeouts", by "transactions-end", with [transactions];
     /// Offsets of a transaction take effect before the transaction is committed.
     CommitOffsetsEarly = "commit-offsets-early", by "copies-match-positions", with [transactions];
+    /// A copier begins one record before its committed position.
+    CopyAgain = "copy-again", by "copies-once", with [transactions];
     /// Consumers with `read_committed` read up to the high watermark.
     ReadUnstable = "read-unstable", by "reads-committed", with [transactions, loses_files];
     /// Fetch does not name the aborted transactions.
@@ -134,6 +136,8 @@ faults! {
     TrustPageCache = "trust-page-cache", by "acknowledged-unsynced", with [single, fails_syncs];
     /// A start after a crash removes the last segment.
     DropLastSegment = "drop-last-segment", by "committed-survives", with [single];
+    /// A power cut takes the last batch although it was synced, as if its page had been written again.
+    LoseSyncedBatch = "lose-synced-batch", by "acknowledged-survives", with [single];
     /// A start takes every gap between segments for a result of compaction.
     AcceptGaps = "accept-gaps", by "equal-below-high-watermark", with [];
     /// With `ottla.acks.all.fsync=always`, only the leader syncs.
@@ -146,6 +150,8 @@ faults! {
     EndWaitEarly = "end-wait-early", by "most-complete-leads", with [blackouts, ends_recovery_wait];
     /// A start treats the loss of synced records like a torn end.
     HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
+    /// Reports do not say that a log has lost its oldest segments.
+    HideLostStart = "hide-lost-start", by "most-complete-leads", with [blackouts, loses_files];
     /// A leader still knows the batches that were in its lost files.
     RememberLostBatches = "remember-lost-batches", by "duplicate-is-stored", with [single, loses_files];
     /// A salvage writes no substitutes for the markers in a gap.

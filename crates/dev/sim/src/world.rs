@@ -351,6 +351,9 @@ impl World {
             End::Killed => {}
             End::Stopped => node.disk.close(epoch),
             End::PowerCut => {
+                if self.fault == Some(PlantedFault::LoseSyncedBatch) {
+                    node.disk.logs.values_mut().for_each(crate::log::Log::unsync_last);
+                }
                 let hit = node.disk.power_cut(&mut self.rng);
                 self.oracle.hit(id, hit, Cause::Crash);
             }

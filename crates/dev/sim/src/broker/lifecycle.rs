@@ -65,6 +65,9 @@ impl Broker {
         let is_needed = |report: &LogReport| !env.variant.single || report.loss.is_some_and(Loss::is_closed);
         let mut reports: Vec<_> = reports.filter(|(_, report)| is_needed(report)).collect();
         for (tp, report) in &mut reports {
+            report
+                .loss
+                .take_if(|it| matches!(it, Loss::Start { .. }) && env.has(PlantedFault::HideLostStart));
             report.loss = report.loss.or(env.has(PlantedFault::ReportBroken).then_some(Loss::End));
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
         }

@@ -16,6 +16,7 @@ use ottla_types::{
 
 use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};
 use crate::{
+    PlantedFault,
     broker::Write,
     env::{Addr, Env, Note},
     log::{Batch, Payload, unplaced},
@@ -167,7 +168,7 @@ impl Copier {
                     partition: one.partition,
                     offset: one.offset,
                 });
-                self.position = one.offset.max(0);
+                self.position = (one.offset - Offset::from(env.has(PlantedFault::CopyAgain))).max(0);
                 self.start(Call::Read);
             }
             (Call::Read, Message::Fetched { partitions, .. }) => {

@@ -38,6 +38,12 @@ impl Log {
         before.into_iter().find(|base| self.lacks(*base))
     }
 
+    /// Makes the last batch dirty again, unless the checkpoint covers it. Only a planted fault does that.
+    pub(crate) fn unsync_last(&mut self) {
+        let last = self.batches.last().map(|it| it.facts.base_offset);
+        self.dirty.extend(last.filter(|base| Some(*base) >= self.checkpoint));
+    }
+
     /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. Returns
     /// the first offset in such a page.
     pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> Option<Offset> {

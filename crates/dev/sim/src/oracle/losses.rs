@@ -69,6 +69,9 @@ impl Oracle {
         batches.iter().for_each(|batch| self.transactions.lost(batch));
         match &*topic.name {
             OFFSETS_TOPIC => {
+                if self.variant.compacts {
+                    batches.iter().for_each(|batch| self.transactions.lost_positions(batch));
+                }
                 self.groups.lost();
                 self.shares.lost_group();
                 self.ownership.lost(self.now);

@@ -52,8 +52,12 @@ impl Oracle {
                 continue;
             }
             // A log that continues after the bucket aborts the transactions that are open there (OT-34).
+            let was_open = |(end, producers, _): &(Offset, Vec<i64>, bool)| {
+                (batch.facts.base_offset + 1..=own.facts.base_offset).contains(end)
+                    && producers.contains(&batch.facts.producer_id)
+            };
             let is_remote_abort =
-                batch.facts.base_offset < log.local_start() && outcome(Some(&own)) == Some(Marker::Abort);
+                outcome(Some(&own)) == Some(Marker::Abort) && history.resumed.iter().any(was_open);
             if original.is_some() && !own.is_guess() && !is_remote_abort {
                 let what = format!("{tp:?}: node {node} leads with {own:?} instead of {original:?}");
                 return wrong("salvage-keeps-outcomes", what);

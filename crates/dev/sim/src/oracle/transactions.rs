@@ -76,6 +76,8 @@ pub(crate) struct Transactions {
     abandoned: BTreeSet<(ProducerId, ProducerEpoch)>,
     /// Those that a lost state has named.
     forgotten: BTreeSet<(ProducerId, ProducerEpoch)>,
+    /// The highest lost position in each partition of the input, if compaction may have removed earlier ones.
+    reverted: BTreeMap<i32, Offset>,
 }
 
 impl Transactions {
@@ -117,6 +119,18 @@ impl Transactions {
             {
                 self.abandon(value.producer_id, value.producer_epoch);
                 self.forgotten.insert((value.producer_id, value.producer_epoch));
+            }
+        }
+    }
+
+    /// Notes the allowed loss of a batch of a compacted `__consumer_offsets`. Compaction has removed the
+    /// positions that this batch replaced, so the copier may begin again at any of them.
+    pub(super) fn lost_positions(&mut self, batch: &Batch) {
+        let Payload::Records(records) = &*batch.payload else { return };
+        for (key, value) in records.iter().filter(|_| batch.facts.transactional) {
+            if let Ok(Some(Record::Offset { partition, value, .. })) = Record::decode(key, value.as_deref()) {
+                let end = self.reverted.entry(partition).or_default();
+                *end = value.offset.max(*end);
             }
         }
     }
@@ -168,11 +182,11 @@ impl Transactions {
         })
     }
 
-    /// True if a broken transaction has tried to copy this original.
+    /// True if a broken transaction has tried to copy this original, or if a later position is lost.
     fn is_excused(&self, (partition, offset): (i32, Offset)) -> bool {
-        self.begun.values().any(|it| {
-            it.partition == partition && it.originals.contains(&offset) && self.broken.contains(&it.producer)
-        })
+        let has_tried = |it: &Begun| it.partition == partition && it.originals.contains(&offset);
+        self.reverted.get(&partition).is_some_and(|end| offset < *end)
+            || self.begun.values().any(|it| has_tried(it) && self.broken.contains(&it.producer))
     }
 
     /// Drops these offsets from open transactions, because a later record has replaced them.

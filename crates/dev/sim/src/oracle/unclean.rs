@@ -19,7 +19,7 @@ use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId, 
 use super::{
     Disks, Oracle, Violation,
     partition::History,
-    waits::{lacks_proof, members},
+    waits::{differ, lacks_proof, members},
     wrong,
 };
 use crate::{
@@ -117,15 +117,44 @@ impl History {
         let from = other.start().max(winner.end() - 1);
         let later_epochs =
             other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
+        let has_records = winner.start() < winner.end();
         let is_visible = match other.loss {
             Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
-            _ if !is_member && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
+            _ if !is_member && has_records && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
             // Nothing shows whether the records in its lost files were committed.
             Some(Loss::Start { .. }) if !is_member => false,
             // If all records of the winner are deleted, no epoch shows that an older log continues it.
-            _ => is_member || winner.start() < winner.end() || other.start() >= winner.end(),
+            _ => is_member || has_records || other.start() >= winner.end(),
         };
         is_visible && self.kept_by(Some(other.files())) > self.kept_by(Some(winner))
+    }
+
+    /// Checks a recovery whose winner has lost its oldest files. Only a member may lead without committed
+    /// records at its start, and only if no intact member has them. Later records need the usual excuse.
+    fn check_lost_start(
+        &self,
+        (node, log): (NodeId, &Log),
+        tp: TopicPartitionId,
+        election: &Election,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        let starts_earlier = |other: &NodeId| {
+            election.due.contains(other)
+                && disks.log(*other, tp).is_some_and(|it| it.loss.is_none() && it.start() < log.start())
+        };
+        let gives_up = self.deleted < log.start().min(self.end());
+        if gives_up && (!election.members.contains(&node) || election.members.iter().any(starts_earlier)) {
+            return wrong(
+                "most-complete-leads",
+                format!("{tp:?}: node {node} leads without its oldest records"),
+            );
+        }
+        let is_lacked = |offset: &Offset| {
+            let is_in_own_gap = *offset < log.end() && log.entry(*offset).is_none();
+            !is_in_own_gap && !self.is_gap(*offset) && !self.is_in(log, *offset)
+        };
+        let lacked = (self.deleted..self.end()).find(is_lacked);
+        lacked.iter().try_for_each(|offset| self.durability.check_excuse(tp, *offset))
     }
 
     /// Checks that the faults explain each committed record from `from` on that no disk has.
@@ -235,6 +264,9 @@ impl Oracle {
         // A leader may learn of its election after the controller has replaced it.
         let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
         if let Some(mut election) = earlier.last() {
+            if has_lost_start && !election.allowed {
+                history.check_lost_start((node, log), tp, &election, disks)?;
+            }
             // The removal of the oldest files counts as a deletion. In a tiered log it leaves a gap instead.
             let mut deleted = Vec::new();
             if has_lost_start && log.remote_start().is_none() {
@@ -372,9 +404,13 @@ impl Oracle {
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
             // No report shows which of two contradicting logs has the committed records.
             let is_chosen = is_asked(Risk::EndOfWait) && lacks_proof(*tp, old, disks);
+            let is_contested = |node: &NodeId| {
+                let mut others = old.replicas.iter().filter_map(|other| disks.log(*other, *tp));
+                disks.log(*node, *tp).is_some_and(|log| others.any(|other| differ(log, other)))
+            };
             let members = members(old);
             let is_due = |node: &NodeId| {
-                !((is_chosen && !members.contains(node))
+                !((is_chosen && !members.contains(node) && is_contested(node))
                     || (has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node))
             };
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();

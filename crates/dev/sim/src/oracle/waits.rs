@@ -48,11 +48,13 @@ pub(super) fn lacks_proof(tp: TopicPartitionId, partition: &Partition, disks: &D
     };
     let mut longer = logs(&partition.replicas);
     longer.retain(|log| log.end() > shortest);
-    let differ = |one: &Log, other: &Log| {
-        let last = one.end().min(other.end()) - 1;
-        one.entry(last) != other.entry(last)
-    };
     broken.iter().any(reaches_further)
         || intact.iter().any(lacks_start)
         || longer.iter().any(|one| longer.iter().any(|other| differ(one, other)))
+}
+
+/// True if the longer of two logs does not have the last record of the shorter one.
+pub(super) fn differ(one: &Log, other: &Log) -> bool {
+    let last = one.end().min(other.end()) - 1;
+    one.entry(last) != other.entry(last)
 }
