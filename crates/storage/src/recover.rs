@@ -168,8 +168,10 @@ pub(crate) fn load_one(
     let is_stored =
         if log.is_closed() { stored.is_some() || found.checkpoint.is_some() } else { loss == stored };
     if !is_stored {
-        // The loss is stored first, because a new checkpoint hides it.
-        shared.store_loss(partition, found.topic_id, loss).or_else(Fault::unless_temporary)?;
+        // The next checkpoint hides a new loss, so the log must not open without this entry.
+        let is_needed = new.is_some() && !log.is_closed();
+        let result = shared.store_loss(partition, found.topic_id, loss);
+        result.or_else(|fault| if is_needed { Err(fault) } else { fault.unless_temporary() })?;
     }
     log.loss = loss.map(Box::new);
     if log.is_closed() {

@@ -114,7 +114,7 @@ impl Log {
     }
 
     /// Moves all segments into an [`OldLog`], and returns its path if they have any bytes. The caller must
-    /// truncate the whole log next. A failed call can be repeated.
+    /// truncate the whole log next, and then store [`Loss::End`]. A failed call can be repeated.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails, or has no room for a second log of this size.
@@ -130,10 +130,14 @@ impl Log {
             let note = format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
             text::replace(&path.join(REFILL), note.as_bytes(), true)?;
         }
-        // The files go first, because they are no prefix of the partition, as the new loss claims.
+        // The files go first, because they are no prefix of the partition, as `Loss::End` claims.
         files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
         text::sync_path(&self.reader.path())?;
-        self.set_loss(Some(Loss::End))?;
+        // Until the truncation, the checkpoint may have a log start that a loss has moved.
+        self.set_loss(Some(match self.loss() {
+            None | Some(Loss::End) => Loss::End,
+            earlier => Loss::salvaged(earlier, None, Offset::MAX),
+        }))?;
         if self.reader.state.write().closed.take().is_some() {
             shared.high_watermarks_file.lowered(self.partition());
             shared.write_cleaned_if(|file| file.names.contains(self.partition()))?;

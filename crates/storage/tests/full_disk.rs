@@ -6,7 +6,9 @@ mod support;
 use std::{fs, os::unix::fs::FileExt, path::Path, process::Command, sync::Arc};
 
 use ottla_records::{Codec, Producer, Stamped};
-use ottla_storage::{Collect, DirOptions, Family, Fault, Log, LogConfig, LogDir, SegmentRewrite, Transfers};
+use ottla_storage::{
+    Collect, DirOptions, Family, Fault, Log, LogConfig, LogDir, Loss, SegmentRewrite, Transfers,
+};
 use ottla_types::{SystemClock, TopicPartition};
 use support::{TestDir, batch, meta, partition, read_all, simple, topic_id};
 
@@ -270,6 +272,41 @@ fn child_truncates_on_a_full_disk() {
     let log = &collect.into_logs()[0];
     assert_eq!((log.log_end(), log.epochs()), (16, epochs));
     assert!(read_all(&log.reader(), 0, 1 << 20) == bytes);
+}
+
+#[test]
+fn opens_no_log_without_storing_its_loss_on_a_small_disk() {
+    on_a_small_disk("child_finds_a_loss_on_a_full_disk", 24);
+}
+
+/// Runs in the child process.
+#[test]
+fn child_finds_a_loss_on_a_full_disk() {
+    let Some(path) = std::env::var_os(DISK) else { return };
+    let path = Path::new(&path);
+    meta().format(path).expect("formats");
+    let dir = open(path);
+    let config = LogConfig { segment_bytes: 4000, ..LogConfig::default() };
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");
+    log.append(&(0..10).map(|offset| simple(offset, 1000)).collect::<Vec<_>>()).expect("appends");
+    log.close().expect("closes");
+    dir.close(7).expect("closes");
+    fs::remove_file(path.join("topic-0/00000000000000000000.log")).expect("removes");
+
+    let dir = open(path);
+    fill_with_zeros(path);
+    let write = || {
+        let mut changes = dir.store().changes();
+        changes.put(Family::Raft, b"filler", &[7; 50_000]);
+        changes.commit_synced()
+    };
+    while !full(write()) {}
+    let collect = Collect::new(LogConfig::default());
+    assert!(full(dir.load(&collect).map(drop)));
+    drop(dir);
+    fs::remove_file(path.join("other")).expect("removes");
+    open(path).load(&collect).expect("loads");
+    assert_eq!(collect.into_logs()[0].loss(), Some(Loss::Start { former_start: 0 }));
 }
 
 #[test]

@@ -248,6 +248,17 @@ fn begins_an_epoch_at_the_offset_of_a_restamp() {
     }
 }
 
+/// The checkpoint still has the later log start, from which the refill must not begin.
+#[test]
+fn repeats_a_refill_when_a_kill_interrupts_its_beginning() {
+    let files = closed();
+    damage(&files, 0, None);
+    let (dir, mut log) = reopen(&files);
+    log.set_aside().expect("moves");
+    drop((log, dir));
+    assert_eq!(reopen(&files).1.loss().and_then(Loss::former_start), Some(0));
+}
+
 #[test]
 fn lists_an_old_log_until_it_is_deleted_or_kept() {
     for is_deleted in [true, false] {
@@ -256,6 +267,7 @@ fn lists_an_old_log_until_it_is_deleted_or_kept() {
         let (dir, mut log) = reopen(&files);
         let path = log.set_aside().expect("moves").expect("has files");
         log.truncate_fully_and_start_at(0).expect("empties");
+        log.set_loss(Some(Loss::End)).expect("stores");
         log.append(&[simple(0, 10)]).expect("appends");
         drop((log, dir));
 

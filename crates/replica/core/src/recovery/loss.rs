@@ -35,9 +35,9 @@ impl Loss {
         match (stored, found) {
             (None | Some(Self::Closed { .. }), _) | (_, Some(Self::Closed { .. })) => found,
             // A log that lacks both its start and its end is no prefix of the partition.
-            (Some(Self::End), Some(Self::Start { former_start }))
+            (Some(Self::End | Self::Salvaged { .. }), Some(Self::Start { former_start }))
             | (Some(Self::Start { former_start }), Some(Self::End)) => {
-                Some(Self::salvaged(None, Some(former_start), Offset::MAX))
+                Some(Self::salvaged(stored, Some(former_start), Offset::MAX))
             }
             (Some(Self::Salvaged { .. } | Self::End), _) => stored,
             // The loss is over if the operator has put all files back.
@@ -120,6 +120,8 @@ mod tests {
         assert_eq!([5, 6].map(|log_start| Loss::merge(START, None, log_start)), [None, START]);
         assert_eq!(Loss::merge(CLOSED, None, 0), None);
         assert_eq!(Loss::merge(START, Some(Loss::End), 10).and_then(Loss::former_start), Some(5));
+        let salvaged = |former_start| Some(Loss::Salvaged { former_start, gap: 10 });
+        assert_eq!(Loss::merge(salvaged(None), START, 10), salvaged(Some(5)));
         for stored in [Some(Loss::End), SALVAGED] {
             assert_eq!(Loss::merge(stored, None, 10), stored);
             assert!(Loss::merge(stored, START, 10).and_then(Loss::gap).is_some(), "it is no prefix");
