@@ -47,8 +47,8 @@ pub(crate) enum Note {
     Repairs { copied: Copied },
     /// A damaged replica gave up all its records.
     StartedOver { tp: TopicPartitionId },
-    /// A salvage has filled these gaps, and has left this log.
-    Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>> },
+    /// A salvage has filled these gaps, and has left this log. It knew the outcomes before `known_end`.
+    Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>>, known_end: Offset },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.

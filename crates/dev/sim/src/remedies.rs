@@ -1,5 +1,7 @@
 //! The work of an operator after losses from which no cluster recovers by itself.
 
+use std::ops::Range;
+
 use ottla_transactions::{Markers, Producer, Unwritten};
 use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 
@@ -100,11 +102,13 @@ fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, l
     let are_all_stuck = oracle.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| {
         it.isr.iter().all(is_stuck) && it.replicas.iter().any(|other| *other != id && is_stuck(other))
     });
+    // A replaced leader may have moved its copy into a segment that the new leader's epochs exclude.
+    let is_removed = |offsets: &Range<Offset>| offsets.contains(&last) || oracle.is_offloaded(tp, last);
     let has_reason = damage.follows_scrub
         || (needs_refill && (are_all_stuck || oracle.lacks_files_beside(id, tp)))
         || oracle.is_destroyed_beside(id, tp, last)
         || log.entry(last).is_some_and(|entry| oracle.is_deleted_late(tp, last, entry))
-        || oracle.removals(tp).iter().skip(damage.removals).any(|offsets| offsets.contains(&last));
+        || oracle.removals(tp).iter().skip(damage.removals).any(is_removed);
     let is_source = |other: &Log| {
         if needs_refill {
             return other.damage.is_empty() && other.loss.is_none() && other.entry(last) == log.entry(last);

@@ -95,7 +95,8 @@ impl Log {
                     .extend(markers.iter().filter(|one| one.is_guess && known.end < gap.end).map(producer));
                 self.fill(tp, gap, if env.has(PlantedFault::SkipSubstitutes) { &[] } else { &markers });
             }
-            env.note(Note::Salvaged { tp, log: Box::new(self.clone()), gaps: judgement.gaps });
+            let log = Box::new(self.clone());
+            env.note(Note::Salvaged { tp, log, gaps: judgement.gaps, known_end: known.end });
             return self.checkpoint_recovery_point();
         }
     }

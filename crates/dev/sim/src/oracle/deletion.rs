@@ -28,7 +28,7 @@ impl History {
             None => committed == Entry::GAP || self.has_two_copies(offset),
         };
         let is_deleted = || offset < self.deleted || self.deleted_late.contains(&(offset, committed));
-        (offset < log.start() && is_deleted()) || (offset < log.end() && has())
+        (offset < log.start() && (committed == Entry::GAP || is_deleted())) || (offset < log.end() && has())
     }
 }
 

@@ -69,9 +69,7 @@ impl Oracle {
         batches.iter().for_each(|batch| self.transactions.lost(batch));
         match &*topic.name {
             OFFSETS_TOPIC => {
-                if self.variant.compacts {
-                    batches.iter().for_each(|batch| self.transactions.lost_positions(batch));
-                }
+                self.transactions.lacks_positions |= self.compacted > 0;
                 self.groups.lost();
                 self.shares.lost_group();
                 self.ownership.lost(self.now);

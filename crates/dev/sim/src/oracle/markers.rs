@@ -16,7 +16,7 @@ impl Oracle {
         node: NodeId,
         tp: TopicPartitionId,
         log: &Log,
-        gaps: &[Range<Offset>],
+        (gaps, known_end): (&[Range<Offset>], Offset),
     ) -> Result<(), Violation> {
         let Some(history) = self.partitions.get(&tp) else { return Ok(()) };
         for (batch, own) in with_markers(log, log.local_start()) {
@@ -24,7 +24,10 @@ impl Oracle {
             let at = original.facts.base_offset;
             let [found, wanted] = [own.as_ref(), Some(original)].map(outcome);
             let is_needed = !batch.stored_offsets().is_empty() && gaps.iter().any(|gap| gap.contains(&at));
-            if is_needed && found != wanted && !own.is_some_and(|it| it.is_guess()) {
+            // If the gap has no room for such an abort, the producer's next abort has the same effect.
+            let is_guess =
+                own.is_some_and(|it| it.is_guess()) || (found == Some(Marker::Abort) && known_end <= at);
+            if is_needed && found != wanted && !is_guess {
                 let base = batch.facts.base_offset;
                 let what = format!(
                     "{tp:?}: node {node} has {found:?} for the batch at {base}; the marker at {at} was {wanted:?}"
@@ -52,12 +55,12 @@ impl Oracle {
                 continue;
             }
             // A log that continues after the bucket aborts the transactions that are open there (OT-34).
-            let was_open = |(end, producers, _): &(Offset, Vec<i64>, bool)| {
+            let is_in_head = |(end, producers, _): &(Offset, Vec<i64>, bool)| {
                 (batch.facts.base_offset + 1..=own.facts.base_offset).contains(end)
                     && producers.contains(&batch.facts.producer_id)
             };
             let is_remote_abort =
-                outcome(Some(&own)) == Some(Marker::Abort) && history.resumed.iter().any(was_open);
+                outcome(Some(&own)) == Some(Marker::Abort) && history.resumed.iter().any(is_in_head);
             if original.is_some() && !own.is_guess() && !is_remote_abort {
                 let what = format!("{tp:?}: node {node} leads with {own:?} instead of {original:?}");
                 return wrong("salvage-keeps-outcomes", what);

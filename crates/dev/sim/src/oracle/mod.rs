@@ -193,7 +193,9 @@ impl Oracle {
                 self.repairs += usize::from(*copied == Copied::All);
                 Ok(())
             }
-            Note::Salvaged { tp, log, gaps } => self.keeps_outcomes(node, *tp, log, gaps),
+            Note::Salvaged { tp, log, gaps, known_end } => {
+                self.keeps_outcomes(node, *tp, log, (gaps, *known_end))
+            }
             Note::StartedOver { tp } => self.started_over(node, *tp, disks),
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),

@@ -76,8 +76,8 @@ pub(crate) struct Transactions {
     abandoned: BTreeSet<(ProducerId, ProducerEpoch)>,
     /// Those that a lost state has named.
     forgotten: BTreeSet<(ProducerId, ProducerEpoch)>,
-    /// The highest lost position in each partition of the input, if compaction may have removed earlier ones.
-    reverted: BTreeMap<i32, Offset>,
+    /// True if `__consumer_offsets` has lost records after a compaction.
+    pub(super) lacks_positions: bool,
 }
 
 impl Transactions {
@@ -119,18 +119,6 @@ impl Transactions {
             {
                 self.abandon(value.producer_id, value.producer_epoch);
                 self.forgotten.insert((value.producer_id, value.producer_epoch));
-            }
-        }
-    }
-
-    /// Notes the allowed loss of a batch of a compacted `__consumer_offsets`. Compaction has removed the
-    /// positions that this batch replaced, so the copier may begin again at any of them.
-    pub(super) fn lost_positions(&mut self, batch: &Batch) {
-        let Payload::Records(records) = &*batch.payload else { return };
-        for (key, value) in records.iter().filter(|_| batch.facts.transactional) {
-            if let Ok(Some(Record::Offset { partition, value, .. })) = Record::decode(key, value.as_deref()) {
-                let end = self.reverted.entry(partition).or_default();
-                *end = value.offset.max(*end);
             }
         }
     }
@@ -182,11 +170,24 @@ impl Transactions {
         })
     }
 
-    /// True if a broken transaction has tried to copy this original, or if a later position is lost.
+    /// True if a broken transaction has tried to copy this original.
     fn is_excused(&self, (partition, offset): (i32, Offset)) -> bool {
-        let has_tried = |it: &Begun| it.partition == partition && it.originals.contains(&offset);
-        self.reverted.get(&partition).is_some_and(|end| offset < *end)
-            || self.begun.values().any(|it| has_tried(it) && self.broken.contains(&it.producer))
+        self.begun.values().any(|it| {
+            it.partition == partition && it.originals.contains(&offset) && self.broken.contains(&it.producer)
+        })
+    }
+
+    /// True if this original has a copy, and a later committed position may be lost. Compaction has removed
+    /// the positions before that one, so the copier begins again.
+    fn is_reverted(&self, (partition, offset): (i32, Offset)) -> bool {
+        let is_later_and_lost = |(transaction, it): (&u64, &Begun)| {
+            (it.partition == partition && offset < it.originals.start)
+                && self.outcomes.get(transaction) == Some(&true)
+                && self.broken.contains(&it.producer)
+        };
+        self.lacks_positions
+            && self.copied.contains(&(partition, offset))
+            && self.begun.iter().any(is_later_and_lost)
     }
 
     /// Drops these offsets from open transactions, because a later record has replaced them.
@@ -265,7 +266,7 @@ impl Transactions {
         }
         for (offset, original) in part.copies {
             self.visible.entry(tp).or_default().insert(offset);
-            if !self.copied.insert(original) && !self.is_excused(original) {
+            if !self.copied.insert(original) && !self.is_excused(original) && !self.is_reverted(original) {
                 let what = format!("{tp:?}: the copy of {original:?} at {offset} is not the first one");
                 wrong("copies-once", what)?;
             }
@@ -329,7 +330,9 @@ impl Transactions {
         let expected =
             self.positions.iter().flat_map(|(partition, end)| (0..*end).map(|offset| (*partition, offset)));
         let expected: BTreeSet<_> = expected.collect();
-        let differs = expected.symmetric_difference(&self.copied).find(|it| !self.is_excused(**it));
+        let differs = expected
+            .symmetric_difference(&self.copied)
+            .find(|it| !self.is_excused(**it) && !self.is_reverted(**it));
         unless(
             "copies-match-positions",
             differs.map(|it| format!("{it:?} does not match the positions {:?}", self.positions)),
