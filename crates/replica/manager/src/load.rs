@@ -67,7 +67,8 @@ pub(crate) fn load(
         let finder = Finder::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
         if let Err(fault) = dir.storage.load(&finder) {
             failed += 1;
-            if failed == count || fault.is_out_of_descriptors() {
+            // Such a fault does not take the dir offline, so it would be in service without its logs.
+            if failed == count || fault.is_temporary() {
                 return Err(fault);
             }
             dir.fail(&fault);
