@@ -69,7 +69,9 @@ impl Oracle {
         batches.iter().for_each(|batch| self.transactions.lost(batch));
         match &*topic.name {
             OFFSETS_TOPIC => {
-                self.transactions.lacks_positions |= self.compacted > 0;
+                if self.compacted > 0 {
+                    batches.iter().for_each(|batch| self.transactions.lost_positions(batch));
+                }
                 self.groups.lost();
                 self.shares.lost_group();
                 self.ownership.lost(self.now);

@@ -107,6 +107,17 @@ impl Tier {
 }
 
 impl Tiers {
+    /// True if finished copies have the record of `log` at `offset`, but each of them also has a record at
+    /// `lost` that `log` lacks.
+    pub(crate) fn is_excluded(&self, tp: TopicPartitionId, log: &Log, offset: Offset, lost: Offset) -> bool {
+        let (Some(tier), Some(entry)) = (self.partitions.get(&tp), log.entry(offset)) else { return false };
+        let is_finished = |id| tier.states.get(id) == Some(&SegmentState::CopyFinished);
+        let finished = tier.objects.iter().filter(|(id, _)| is_finished(*id)).map(|(_, (object, _))| object);
+        let mut copies = finished.filter(|it| it.entry(offset) == Some(entry)).peekable();
+        copies.peek().is_some()
+            && copies.all(|it| it.entry(lost).is_some_and(|other| log.entry(lost) != Some(other)))
+    }
+
     /// Checks a note of `node`.
     pub(super) fn on(
         &mut self,

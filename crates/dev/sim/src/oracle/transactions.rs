@@ -76,8 +76,8 @@ pub(crate) struct Transactions {
     abandoned: BTreeSet<(ProducerId, ProducerEpoch)>,
     /// Those that a lost state has named.
     forgotten: BTreeSet<(ProducerId, ProducerEpoch)>,
-    /// True if `__consumer_offsets` has lost records after a compaction.
-    pub(super) lacks_positions: bool,
+    /// Those that have lost positions, or their markers, after a compaction.
+    reverted: BTreeSet<(ProducerId, ProducerEpoch)>,
 }
 
 impl Transactions {
@@ -120,6 +120,16 @@ impl Transactions {
                 self.abandon(value.producer_id, value.producer_epoch);
                 self.forgotten.insert((value.producer_id, value.producer_epoch));
             }
+        }
+    }
+
+    /// Notes the allowed loss of a batch of `__consumer_offsets` after a compaction.
+    pub(super) fn lost_positions(&mut self, batch: &Batch) {
+        let facts = &batch.facts;
+        if facts.transactional {
+            // A marker may have the epoch after that of its transaction.
+            let epochs = facts.epoch - ProducerEpoch::from(facts.control)..=facts.epoch;
+            self.reverted.extend(epochs.map(|epoch| (facts.producer_id, epoch)));
         }
     }
 
@@ -183,11 +193,9 @@ impl Transactions {
         let is_later_and_lost = |(transaction, it): (&u64, &Begun)| {
             (it.partition == partition && offset < it.originals.start)
                 && self.outcomes.get(transaction) == Some(&true)
-                && self.broken.contains(&it.producer)
+                && self.reverted.contains(&it.producer)
         };
-        self.lacks_positions
-            && self.copied.contains(&(partition, offset))
-            && self.begun.iter().any(is_later_and_lost)
+        self.copied.contains(&(partition, offset)) && self.begun.iter().any(is_later_and_lost)
     }
 
     /// Drops these offsets from open transactions, because a later record has replaced them.
