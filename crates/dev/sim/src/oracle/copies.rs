@@ -18,7 +18,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Copies {
     /// The leader epochs in which the metadata has allowed writes.
-    writable: BTreeSet<LeaderEpoch>,
+    pub(super) writable: BTreeSet<LeaderEpoch>,
     /// Those in which the topic was starting, and took the markers of its last transactions.
     starting: BTreeSet<LeaderEpoch>,
     /// The first offset and the highest epoch of each consent that the operator has sent.

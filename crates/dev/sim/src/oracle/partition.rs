@@ -221,8 +221,18 @@ impl History {
 
     /// True for a batch of this cluster's idempotent producers. Sequence numbers begin again with the epoch
     /// of each transaction, so `oracle/transactions.rs` checks those records.
-    pub(super) fn has_checked_sequence(&self, Batch { facts, content, .. }: &Batch) -> bool {
-        facts.producer_id >= 0 && !facts.transactional && !self.copies.copied.contains(content)
+    pub(super) fn has_checked_sequence(&self, Batch { facts, content, leader_epoch, .. }: &Batch) -> bool {
+        // A mirror can bring back the batches that this cluster has written and lost.
+        let has_returned = || {
+            self.copies.writable.contains(leader_epoch)
+                && self
+                    .producers
+                    .get(&facts.producer_id)
+                    .is_some_and(|(_, next)| *next == facts.first_sequence)
+        };
+        facts.producer_id >= 0
+            && !facts.transactional
+            && (!self.copies.copied.contains(content) || has_returned())
     }
 
     /// Notes a batch that a leader's high watermark passed for the first time.
