@@ -194,6 +194,11 @@ impl Dir {
         self.health.fail(fault);
     }
 
+    /// Takes the dir offline, even for a fault that [`fail`](Self::fail) would tolerate.
+    pub(crate) fn go_offline(&self, fault: &Fault) {
+        self.health.go_offline(fault);
+    }
+
     /// Returns the value of a disk operation. On an error, the dir [fails](Self::fail).
     #[must_use]
     pub(crate) fn check<T>(&self, result: Result<T, Fault>) -> Option<T> {
@@ -246,9 +251,12 @@ impl Health {
             self.space.write_failed();
             return self.upkeep.ring();
         }
-        if fault.unreadable_segment().is_some() {
-            return;
+        if fault.unreadable_segment().is_none() {
+            self.go_offline(fault);
         }
+    }
+
+    fn go_offline(&self, fault: &Fault) {
         if !self.offline.swap(true, Ordering::AcqRel) {
             tracing::error!("Log dir {} goes offline: {fault}", self.path.display());
             self.watchdog.ring();

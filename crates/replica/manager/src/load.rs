@@ -67,11 +67,11 @@ pub(crate) fn load(
         let finder = Finder::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
         if let Err(fault) = dir.storage.load(&finder) {
             failed += 1;
-            // Such a fault does not take the dir offline, so it would be in service without its logs.
-            if failed == count || fault.is_temporary() {
+            if failed == count || fault.is_out_of_descriptors() {
                 return Err(fault);
             }
-            dir.fail(&fault);
+            // Whatever the fault is, the dir must not be in service without its logs.
+            dir.go_offline(&fault);
             continue;
         }
         let found = std::mem::take(&mut *finder.found.lock());

@@ -395,6 +395,21 @@ fn starts_without_a_dir_that_cannot_be_loaded() {
     manager.close(1).expect("closes the online dir");
 }
 
+/// A missing segment would not take the dir of a running broker offline.
+#[test]
+fn takes_a_dir_offline_when_a_segment_is_a_dangling_link() {
+    let node = Node::new(2);
+    let manager = node.start();
+    append(&manager, 0).expect("appended");
+    Node::kill(manager);
+    let segment = node.path("a").join("t-0/00000000000000000000.log");
+    fs::remove_file(&segment).expect("removes");
+    std::os::unix::fs::symlink("nowhere", segment).expect("links");
+    let manager = node.start();
+    assert_eq!(manager.offline_dir_ids(), [A]);
+    manager.close(1).expect("closes the online dir");
+}
+
 #[test]
 fn places_replicas_by_request_or_by_number_of_logs() {
     let node = Node::new(4);
