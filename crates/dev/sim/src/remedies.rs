@@ -104,7 +104,8 @@ fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, l
     });
     // A replaced leader may have moved its copy into a segment that the new leader's epochs exclude.
     let is_removed = |offsets: &Range<Offset>| {
-        offsets.contains(&last) || oracle.tiers.is_excluded(tp, log, last, offsets.start)
+        offsets.contains(&last)
+            || (oracle.is_offloaded(tp, last) && oracle.tiers.is_excluded(tp, log, last, offsets.start))
     };
     let has_reason = damage.follows_scrub
         || (needs_refill && (are_all_stuck || oracle.lacks_files_beside(id, tp)))

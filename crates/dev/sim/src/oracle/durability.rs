@@ -266,6 +266,11 @@ impl Oracle {
         self.partitions.get(&tp).map_or(&[], |history| &history.durability.removals)
     }
 
+    /// True if a replica has relied on the bucket for the record at `offset`.
+    pub(crate) fn is_offloaded(&self, tp: TopicPartitionId, offset: Offset) -> bool {
+        self.partitions.get(&tp).is_some_and(|history| offset < history.remote_end)
+    }
+
     /// True if another node than `node` has lost files, and still lacks their records.
     pub(crate) fn lacks_files_beside(&self, node: NodeId, tp: TopicPartitionId) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| &it.durability.hits);
