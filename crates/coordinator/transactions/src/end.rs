@@ -8,8 +8,11 @@ use crate::{
 };
 
 impl Transaction {
-    /// Returns the prepared transaction. `None` if the request is repeated and the transaction is already
-    /// complete.
+    /// Returns the state to write, which is usually the prepared transaction. `None` if the epoch shows that
+    /// the request is repeated, and the transaction is already complete.
+    ///
+    /// Before `transaction.version` 2, a retry looks like the end of a later transaction, which a replaced
+    /// coordinator does not know. So the complete state is written again, which only the real one can do.
     pub(crate) fn end(
         &self,
         producer: &Producer,
@@ -28,6 +31,7 @@ impl Transaction {
             false
         };
         let next_id = || if has_epochs { self.next_id(ids) } else { Ok(NO_ID) };
+        let confirmation = || (!has_epochs).then(|| self.clone());
         match self.state {
             State::Ongoing => Ok(Some(self.prepare(commit, client_version, next_id()?, wall_ms))),
             State::PrepareCommit | State::PrepareAbort => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
@@ -36,8 +40,8 @@ impl Transaction {
             _ if has_epochs && !is_repeated && !commit => {
                 Ok(Some(self.prepare(false, client_version, next_id()?, wall_ms)))
             }
-            State::CompleteCommit if is_repeated && commit => Ok(None),
-            State::CompleteAbort if is_repeated && !commit => Ok(None),
+            State::CompleteCommit if is_repeated && commit => Ok(confirmation()),
+            State::CompleteAbort if is_repeated && !commit => Ok(confirmation()),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }

@@ -26,7 +26,7 @@ fn may_follow(old: State, new: State) -> bool {
         Ongoing => matches!(new, Ongoing | PrepareCommit | PrepareAbort),
         PrepareCommit => new == CompleteCommit,
         PrepareAbort => new == CompleteAbort,
-        Empty | CompleteCommit | CompleteAbort => matches!(new, Empty | Ongoing | PrepareAbort),
+        Empty | CompleteCommit | CompleteAbort => new == old || matches!(new, Empty | Ongoing | PrepareAbort),
     }
 }
 
