@@ -289,8 +289,10 @@ fn child_finds_a_loss_on_a_full_disk() {
     let config = LogConfig { segment_bytes: 4000, ..LogConfig::default() };
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config)).expect("creates");
     log.append(&(0..10).map(|offset| simple(offset, 1000)).collect::<Vec<_>>()).expect("appends");
-    // The log has no checkpoint yet, so the start needs no other write.
-    drop((log, dir));
+    log.close().expect("closes");
+    dir.close(7).expect("closes");
+    // A start that finds no checkpoint has no stale one to replace, so it needs no other write.
+    fs::remove_dir_all(path.join(support::STORE)).expect("removes");
     fs::remove_file(path.join("topic-0/00000000000000000000.log")).expect("removes");
 
     let dir = open(path);

@@ -70,7 +70,7 @@ pub(crate) fn load(
             if failed == count || fault.is_out_of_descriptors() {
                 return Err(fault);
             }
-            // Whatever the fault is, the dir must not be in service without its logs.
+            // The dir must not be in service without its logs, whatever the fault is.
             dir.go_offline(&fault);
             continue;
         }
