@@ -1,4 +1,7 @@
-"""A transaction coordinator that does not know of its successor must not end a healthy producer."""
+"""A transaction coordinator that does not know of its successor must neither end a healthy producer, nor confirm
+a transaction that it does not know."""
+
+import socket
 
 import pytest
 
@@ -14,7 +17,7 @@ pytestmark = [
     pytest.mark.root("each node has its own network namespace"),
 ]
 
-COORDINATOR_NOT_AVAILABLE = 15
+COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR = 15, 16
 NOT_ENOUGH_REPLICAS = 19
 PROPERTIES = {
     "broker.session.timeout.ms": "4000",
@@ -23,17 +26,26 @@ PROPERTIES = {
 }
 
 
-def test_refusals_are_retriable_when_coordinator_is_replaced(new_cluster):
+def start(new_cluster):
+    """Starts a cluster. Returns it with the coordinator, which also leads the topic `t`."""
     cluster = new_cluster("1+3", hosts="ipv4", overrides=PROPERTIES).start()
     writes.create(cluster, "__transaction_state", [[2, 3, 4]], {"cleanup.policy": "compact"})
     writes.create(cluster, "t", [[2, 3, 4]])
-    old = cluster.nodes[2]
-    Client(old, "payer").connection.close()
+    return cluster, cluster.nodes[2]
 
+
+def replace(cluster, old):
+    """Pauses the coordinator, and keeps it from learning of its successor, which is returned."""
     old.pause()
-    cluster.network.isolate(2)
+    cluster.network.isolate(old.number)
     until("the next coordinator", lambda: "payer" in view.transactions(cluster.nodes[3]))
-    client = Client(cluster.nodes[3], "payer")
+    return cluster.nodes[3]
+
+
+def test_refusals_are_retriable_when_coordinator_is_replaced(new_cluster):
+    cluster, old = start(new_cluster)
+    Client(old, "payer").connection.close()
+    client = Client(replace(cluster, old), "payer")
     with client.connection:
         assert client.add("t") == 0
 
@@ -43,3 +55,22 @@ def test_refusals_are_retriable_when_coordinator_is_replaced(new_cluster):
         old.resume()
         assert requests.only_partition(connection.response(), "t")["ErrorCode"] == NOT_ENOUGH_REPLICAS
         assert connection.response()["ErrorCode"] == COORDINATOR_NOT_AVAILABLE
+
+
+@pytest.mark.long
+def test_replaced_coordinator_confirms_no_later_commit(new_cluster):
+    """Before `transaction.version` 2, both transactions have one epoch, so the second commit looks like a retry."""
+    cluster, old = start(new_cluster)
+    client = Client(old, "payer")
+    with client.connection:
+        assert (client.add("t"), client.end(commit=True)) == (0, 0)
+    until("the end of the transaction", lambda: view.transactions(old) == {"payer": "CompleteCommit"})
+    with Connection(replace(cluster, old)) as client.connection:
+        assert client.add("t") == 0
+
+    with Connection(old) as connection:
+        connection.send(Request("EndTxn", 3, client.producer() | {"Committed": True}))
+        old.resume()
+        # Its write cannot be replicated. It may notice its isolation first, and then closes the connections of clients.
+        is_closed = not connection.socket.recv(1, socket.MSG_PEEK)
+        assert is_closed or connection.response()["ErrorCode"] in (COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR)
