@@ -2,13 +2,14 @@
 
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 
 from harness.disks import checks
 from harness.disks.client import Client, error_in, produce_body
 from harness.disks.watched import IS_FULL, WatchedMachines
-from harness.nodes import retention, view, voters
+from harness.nodes import log_dirs, retention, view, voters
 from harness.wire import requests
 from harness.wire.raw import batches, build_batch
 
@@ -63,9 +64,9 @@ class Operator:
         return requests.only_partition(answer, "bulk")["LowWatermark"]
 
 
-def fill_with_other_file(node, leave: int) -> None:
+def fill_with_other_file(log_dir: Path, leave: int) -> None:
     """Takes the space that only root may use, too. Then frees up to `leave` bytes."""
-    with (node.data / "other.bin").open("wb", buffering=0) as other:
+    with (log_dir / "other.bin").open("wb", buffering=0) as other:
         with pytest.raises(OSError, match="No space"):
             while True:
                 other.write(LARGE)
@@ -100,7 +101,7 @@ def test_deletes_topics_when_no_metadata_snapshot_fits(new_watched):
     operator, node = Operator(machines, {}), machines.nodes[1]
     add_3_mb_of_metadata(operator.client, 1)
     operator.fill()
-    fill_with_other_file(node, leave=2_000_000)
+    fill_with_other_file(node.data, leave=2_000_000)
     operator.configure(LARGE_CONFIG)
     machines.until("a line about the snapshot", lambda: LEFT_OUT in node.log)
     operator.client.delete("bulk")
@@ -119,7 +120,7 @@ def return_to_full_disk(machines: WatchedMachines) -> tuple:
     # The reserve counts as free space during a start.
     for reserve in last.data.glob("*/reserve"):
         reserve.unlink()
-    fill_with_other_file(last, leave=2_000_000)
+    fill_with_other_file(last.data, leave=2_000_000)
     machines.begin(last)
     return client, last
 
@@ -154,9 +155,27 @@ def test_starts_when_the_disk_fills_after_a_clean_stop(new_watched):
     machines = new_watched("1")
     operator, node = Operator(machines, {}), machines.nodes[1]
     machines.terminate(node)
-    fill_with_other_file(node, leave=0)
+    fill_with_other_file(node.data, leave=0)
     machines.boot()
     assert len(checks.read_to(machines, operator.client, ("small", 0), 1).records) == 1
+
+
+@pytest.mark.long
+def test_serves_both_dirs_after_a_crash_with_one_full(new_watched):
+    machines = new_watched("1", two_dirs=(1,))
+    operator, node = Operator(machines, {}), machines.nodes[1]
+    second = log_dirs.second_dir(node)
+    log_dirs.move(node, "small", [0], node.data)
+    log_dirs.move(node, "bulk", [0], second)
+    operator.client.produce(BULK, build_batch([b"kept"]))
+    machines.kill(node)
+    for reserve in second.glob("*/reserve"):
+        reserve.unlink()
+    fill_with_other_file(second, leave=0)
+    machines.boot()
+    machines.until("a full dir in the metric", lambda: machines.flagged(node, "ottla_log_dir_full") == {second})
+    operator.until_accepted()
+    assert [record.value for record in checks.read_to(machines, operator.client, BULK, 1).records] == [b"kept"]
 
 
 @pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.long)])
