@@ -301,9 +301,11 @@ def test_forgets_old_ids_when_the_manual_begins_anew(new_broker, tmp_path):
     admin = rdkafka.admin(broker.bootstrap)
     admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
     view.configure(broker, BROKER_RESOURCE, "", {"ottla.schema.ids.in.": None})
-    shutil.rmtree(store / "ottla-schema-ids")
     restores.until_backed_up(broker)
-    switch_on(broker)
+    # A broker stores its ceilings again after each start. Only its end proves that no such write is still under way.
+    assert broker.terminate() == 0
+    shutil.rmtree(store / "ottla-schema-ids")
+    switch_on(broker.start())
     ids = Ids()
     assert ids.add(broker, "") == [1]
 
