@@ -37,7 +37,7 @@ def test_finds_no_anomaly_in_a_few_rounds(run_campaign):
 def test_finds_no_anomaly_in_any_kind_of_failure(run_campaign, shape):
     share = FAMILIES["network"][list(SHAPES).index(shape) :: len(SHAPES)]
     names = ",".join(failure.name for failure in share)
-    run_campaign(Plan(names, seed=2, seconds=2, overlap=0, **SHAPES[shape]))
+    run_campaign(Plan(names, settings.SEED + 1, seconds=2, overlap=0, **SHAPES[shape]))
 
 
 @pytest.mark.explore
