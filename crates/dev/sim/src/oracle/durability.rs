@@ -41,6 +41,9 @@ pub(super) struct Durability {
     hits: Vec<Hit>,
     /// Each value of `min.insync.replicas`, with the end of the committed records when it last applied.
     minimums: BTreeMap<usize, Offset>,
+    /// The end of the records that the last unclean election has left on its leader alone, and the largest
+    /// ISR that has had them since.
+    sparse: (Offset, usize),
     /// The offsets of each allowed removal of copies: by an election that has lost records, or by the
     /// cancellation of an unfinished copy.
     pub(super) removals: Vec<Range<Offset>>,
@@ -73,11 +76,24 @@ impl Durability {
         *known = end.max(*known);
     }
 
+    /// Notes that an unclean election has left one copy of the records before `end`.
+    pub(super) fn elected_uncleanly(&mut self, end: Offset) {
+        self.sparse = (end, 1);
+    }
+
+    /// Notes that `copies` replicas are in sync, and have the records before `end`.
+    pub(super) fn replicated(&mut self, end: Offset, copies: usize) {
+        if end >= self.sparse.0 {
+            self.sparse.1 = copies.max(self.sparse.1);
+        }
+    }
+
     /// Checks the only excuse for a loss without consent: `min.insync.replicas` nodes have lost the record.
     /// The lowest value since its commit counts, because a lower one lets replicas leave for good.
     pub(super) fn check_excuse(&self, tp: TopicPartitionId, offset: Offset) -> Result<(), Violation> {
         let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
         let minimum = self.minimums.iter().find(|(_, end)| offset < **end).map(|(copies, _)| *copies);
+        let minimum = minimum.into_iter().chain((offset < self.sparse.0).then_some(self.sparse.1)).min();
         if minimum.is_some_and(|minimum| nodes.len() >= minimum) {
             return Ok(());
         }

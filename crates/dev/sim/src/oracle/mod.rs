@@ -19,6 +19,9 @@
 //!
 //! An allowed loss excuses only the transactions, deliveries and members that it touches (see `losses`).
 //!
+//! As in Kafka, the removal of a winner's oldest files counts as a deletion, and leaves a gap in a tiered log
+//! (OT-34).
+//!
 //! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
 
 mod balance;

@@ -314,6 +314,9 @@ impl Oracle {
             history.is_monotone(tp, epoch, (from, to))?;
         }
         if history.unclean.is_past(epoch) {
+            if leads {
+                history.check_late_commit((node, log), (tp, epoch), from..to, disks)?;
+            }
             for offset in from..if leads { to } else { from } {
                 history.unclean.note_lost(offset, log.entry(offset).unwrap_or(Entry::GAP));
             }
@@ -329,6 +332,7 @@ impl Oracle {
         let assigned = self.image.partition_by_id(tp.topic, tp.partition);
         if let Some(assigned) = assigned.filter(|it| leads && it.leader_epoch == epoch) {
             assigned.isr.iter().for_each(|member| history.durability.holds(*member, to));
+            history.durability.replicated(to, assigned.isr.len());
         }
         let known = Offset::try_from(history.len()).expect("few");
         for offset in from..to.min(known) {

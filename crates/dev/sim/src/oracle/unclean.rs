@@ -9,7 +9,10 @@
 //! When the new leader starts, the records that its log lacks are lost. Later reports from earlier epochs do
 //! not change the committed records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
@@ -39,6 +42,8 @@ struct Election {
     members: Vec<NodeId>,
     /// True if this election has not waited for some replica, or an earlier one whose leader has not started.
     has_skipped: bool,
+    /// True if the topic or the operator has asked for this election, or for such an earlier one.
+    has_consent: bool,
 }
 
 /// The effects of unclean elections on one partition.
@@ -48,7 +53,9 @@ pub(super) struct Unclean {
     awaited: Vec<Election>,
     /// Epochs of the elections that were unclean or lost records, and whose leaders have started.
     pub(super) epochs: BTreeSet<LeaderEpoch>,
-    /// The log end of the last such leader at its start. Its log may have gaps before this offset.
+    /// The last of these epochs that began with consent, or with a checked loss.
+    last_loss: Option<LeaderEpoch>,
+    /// The log end of the last of these leaders at its start. Its log may have gaps before this offset.
     pub(super) damaged_before: Offset,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
@@ -149,12 +156,47 @@ impl History {
                 format!("{tp:?}: node {node} leads without its oldest records"),
             );
         }
-        let is_lacked = |offset: &Offset| {
-            let is_in_own_gap = *offset < log.end() && log.entry(*offset).is_none();
-            !is_in_own_gap && !self.is_gap(*offset) && !self.is_in(log, *offset)
+        let is_in_own_gap = |offset: Offset| offset < log.end() && log.entry(offset).is_none();
+        self.check_excuses(tp, log, (self.deleted..self.end()).filter(|offset| !is_in_own_gap(*offset)))
+    }
+
+    /// Checks the excuse for each committed record at these offsets that the winner's `log` lacks.
+    fn check_excuses(
+        &self,
+        tp: TopicPartitionId,
+        log: &Log,
+        offsets: impl Iterator<Item = Offset>,
+    ) -> Result<(), Violation> {
+        let mut lacked = offsets.filter(|offset| !self.is_gap(*offset) && !self.is_in(log, *offset));
+        lacked.try_for_each(|offset| self.durability.check_excuse(tp, offset))
+    }
+
+    /// Checks the late commit of a leader that a recovery has replaced. A mere timeout excuses no loss.
+    pub(super) fn check_late_commit(
+        &self,
+        (node, log): (NodeId, &Log),
+        (tp, epoch): (TopicPartitionId, LeaderEpoch),
+        mut offsets: Range<Offset>,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        if self.unclean.last_loss.is_some_and(|last| epoch < last) {
+            return Ok(());
+        }
+        let is_kept = |offset: Offset| {
+            let mut others = disks.0.keys().filter(|it| **it != node).filter_map(|it| disks.log(*it, tp));
+            if offset < self.end() {
+                self.is_in(log, offset)
+            } else {
+                others.any(|other| other.entry(offset) == log.entry(offset))
+            }
         };
-        let lacked = (self.deleted..self.end()).find(is_lacked);
-        lacked.iter().try_for_each(|offset| self.durability.check_excuse(tp, *offset))
+        match offsets.find(|offset| !is_kept(*offset)) {
+            Some(offset) => wrong(
+                "committed-survives",
+                format!("{tp:?}: the replaced leader {node} commits {offset}, which its successors lack"),
+            ),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the faults explain each committed record from `from` on that no disk has.
@@ -263,7 +305,7 @@ impl Oracle {
         let history = self.partitions.entry(tp).or_default();
         // A leader may learn of its election after the controller has replaced it.
         let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
-        if let Some(mut election) = earlier.last() {
+        if let Some(election) = earlier.last() {
             if has_lost_start && !election.allowed {
                 history.check_lost_start((node, log), tp, &election, disks)?;
             }
@@ -277,9 +319,10 @@ impl Oracle {
                     );
                 }
             }
-            election.allowed |= has_lost_start && log.remote_start().is_some();
+            // `check_lost_start` has checked the records outside of that gap (OT-34).
+            let has_remote_gap = has_lost_start && log.remote_start().is_some();
             let kept = history.kept_by(Some(log));
-            if !election.allowed && kept < history.end() {
+            if !election.allowed && !has_remote_gap && kept < history.end() {
                 let beats = |other: &&NodeId| {
                     let is_member = election.members.contains(other);
                     disks.log(**other, tp).is_some_and(|other| history.beats(other, is_member, log))
@@ -289,9 +332,7 @@ impl Oracle {
                         format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
                     return wrong("most-complete-leads", what);
                 }
-                // The log may also end before a gap that an earlier loss has left.
-                let record = (kept..history.end()).find(|offset| !history.is_gap(*offset));
-                record.iter().try_for_each(|record| history.durability.check_excuse(tp, *record))?;
+                history.check_excuses(tp, log, kept..history.end())?;
                 history.check_vanished(tp, kept, self.variant.always_syncs, disks)?;
             }
             let fork = history.lacks(Some(log), 0, Offset::MAX);
@@ -309,11 +350,15 @@ impl Oracle {
             // The checks of groups forget all offsets after a loss, and need the later ones again.
             let is_offsets = self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic);
             let lost = is_affected.then(|| history.sort_out(fork, (!is_offsets).then_some(log)));
-            if election.allowed || loses || has_gap || revives || election.has_skipped {
+            let is_lossy = election.allowed || has_remote_gap || loses || has_gap || revives;
+            if is_lossy || election.has_skipped {
+                if is_lossy || election.has_consent {
+                    history.unclean.last_loss = Some(election.epoch);
+                }
                 history.adopt(election.epoch, log);
                 history.durability.lost_from(history.end(), log.end());
                 if election.allowed {
-                    history.durability.note_minimum(history.end(), 1);
+                    history.durability.elected_uncleanly(history.end());
                 }
             }
             if let Some(lost) = lost {
@@ -420,7 +465,10 @@ impl Oracle {
                 due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
             unclean.skipped_logs |= allowed || has_skipped;
-            unclean.awaited.push(Election { epoch: after.leader_epoch, allowed, due, members, has_skipped });
+            let has_consent =
+                is_asked(Risk::EndOfWait) || unclean.awaited.iter().any(|earlier| earlier.has_consent);
+            let epoch = after.leader_epoch;
+            unclean.awaited.push(Election { epoch, allowed, due, members, has_skipped, has_consent });
             self.recoveries += usize::from(!allowed);
         }
     }
