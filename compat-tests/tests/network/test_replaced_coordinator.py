@@ -2,6 +2,7 @@
 a transaction that it does not know."""
 
 import socket
+from contextlib import suppress
 
 import pytest
 
@@ -72,5 +73,6 @@ def test_replaced_coordinator_confirms_no_later_commit(new_cluster):
         connection.send(Request("EndTxn", 3, client.producer() | {"Committed": True}))
         old.resume()
         # Its write cannot be replicated. It may notice its isolation first, and then closes the connections of clients.
-        is_closed = not connection.socket.recv(1, socket.MSG_PEEK)
-        assert is_closed or connection.response()["ErrorCode"] in (COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR)
+        with suppress(ConnectionResetError):
+            is_closed = not connection.socket.recv(1, socket.MSG_PEEK)
+            assert is_closed or connection.response()["ErrorCode"] in (COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR)
