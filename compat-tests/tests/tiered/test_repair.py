@@ -15,7 +15,7 @@ from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka repairs nothing from the bucket")
 
-NOT_LEADER_OR_FOLLOWER = 6
+NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR = 6, 56
 SCRUBS = {"ottla.remote.scrub.interval.ms": "300"}
 
 
@@ -310,3 +310,24 @@ def test_copies_again_when_the_copy_takes_several_timeouts(start, store):
     object_of(store, topic, 0, ".log").unlink()
     until_metric(broker, "repaired_segments_total", 1)
     assert "deleted during its copy" not in broker.log
+
+
+def test_repairs_corrupt_local_batches_from_the_bucket(start, store):
+    """The only replica has all segments on its disk. The bucket has the closed ones, but not the active one."""
+    broker = start(rot.NO_SCRUB)
+    topic = tiering.create(broker, "rotten", {"local.retention.bytes": None})
+    tiering.fill(broker, topic, 35)
+    tiering.until_offset(broker, topic, LAST_TIERED, 29)
+    assert broker.terminate() == 0
+    segments = broker.segments(topic)
+    originals = [path.read_bytes() for path in segments]
+    rot.spots(segments[0])[1].flip("value")
+    rot.spots(segments[2])[0].flip("length")
+    tiering.until_served(broker.start(), topic)
+    with tiering.outage(store):
+        until("the failed read", lambda: tiering.fetch(broker, topic, 5)["ErrorCode"] == KAFKA_STORAGE_ERROR)
+        until("a failed repair", lambda: "has no healthy copy of offsets 5 to 9" in broker.log)
+    until("the first repair", lambda: "repaired offsets 5 to 9" in broker.log)
+    until("the second repair", lambda: tiering.fetch(broker, topic, 20)["ErrorCode"] == 0)
+    tiering.check(broker, topic, 0, 35)
+    assert [path.read_bytes() for path in segments] == originals

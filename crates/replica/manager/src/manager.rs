@@ -59,8 +59,8 @@ impl ReplicaManager {
     /// loaded starts offline, if another dir works.
     ///
     /// # Errors
-    /// The fault of the last dir, if none can be loaded; [`Fault::Duplicate`] if two dirs have the same
-    /// partition.
+    /// The fault of the last dir, if none can be loaded; a lack of file descriptors; [`Fault::Duplicate`] if
+    /// two dirs have the same partition.
     pub fn open(
         options: ReplicaOptions,
         dirs: Vec<LogDir>,

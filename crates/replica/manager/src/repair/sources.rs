@@ -1,7 +1,7 @@
-//! Reads records from the other replicas of a partition. Followers answer, too, as they do for consumers
-//! (KIP-392).
+//! Reads records from the other replicas of a partition, or else from the bucket. Followers answer, too, as
+//! they do for consumers (KIP-392).
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, task::Poll, time::Duration};
 
 use bytes::Bytes;
 use ottla_codec::messages::{
@@ -10,20 +10,26 @@ use ottla_codec::messages::{
     fetch_response::PartitionData,
 };
 use ottla_records::batches_lenient;
-use ottla_replica_core::repair::{Served, SourceRead, is_candidate, sources};
+use ottla_replica_core::{
+    Lineage,
+    repair::{Served, SourceRead, is_candidate, sources},
+};
 use ottla_service::spawn_job_on;
 use ottla_types::{ErrorCode, NodeId, Offset};
 use tokio::runtime::Handle;
 
-use crate::{LeaderLink, Replica, parts::Parts};
+use crate::{LeaderLink, RemoteLogs, RemoteRead, Replica, parts::Parts};
 
 /// Tag of the empty field that marks a Fetch request for a repair. The sender needs the permission of
 /// followers instead of the topic's. Kafka's brokers ignore it. In the response, the partition's field with
 /// this tag has the local log start, as an int64. A further byte is 1 if the high watermark is stale.
 pub const REPAIR_TAG: i32 = 0x4f54;
 
-/// Longest wait for a response. The broker then counts as unavailable for this attempt.
+/// Longest wait for a response or a download. The source then counts as unavailable for this attempt.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause between two looks at a download, whose end wakes only long polls.
+const DOWNLOAD_PAUSE: Duration = Duration::from_millis(20);
 
 /// Maximum number of bytes per request, unless one batch is larger.
 const MAX_BYTES: usize = 1 << 20;
@@ -37,20 +43,27 @@ pub(super) struct Sources<'a> {
     replica: &'a Replica,
     /// `None` for a broker that did not answer.
     links: HashMap<NodeId, Option<Link>>,
+    /// `None` if the partition is not tiered, or if the bucket did not answer.
+    bucket: Option<Arc<dyn RemoteLogs>>,
 }
 
 impl<'a> Sources<'a> {
     pub(super) fn new(parts: &'a Parts, replica: &'a Replica) -> Self {
-        Self { parts, replica, links: HashMap::new() }
+        let bucket = replica.tiering().and_then(|_| replica.remote());
+        Self { parts, replica, links: HashMap::new(), bucket }
     }
 
-    /// Returns about `bytes` of batches from `offset` on, of the first replica whose first batch is sound.
+    /// Returns about `bytes` of batches from `offset` on. The first of them is sound.
     pub(super) fn copy(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
+        let offset = offset.max(self.replica.view().local_start);
+        self.copy_from_replica(offset, bytes).or_else(|| self.download(offset, bytes))
+    }
+
+    fn copy_from_replica(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let image = self.parts.registry.image();
         let id = self.replica.id();
         let others =
             sources(self.parts.registry.node, image.partition_by_id(id.topic, id.partition)?, &image);
-        let offset = offset.max(self.replica.view().local_start);
         let epochs = self.replica.lineage().epochs;
         others.into_iter().find_map(|node| {
             let answer = self.fetch(node, offset, bytes).filter(|it| it.error_code == 0)?;
@@ -60,6 +73,25 @@ impl<'a> Sources<'a> {
             let epoch = first.header.partition_leader_epoch;
             is_candidate(&epochs, first.header.last_offset(), epoch, answer.high_watermark).then_some(records)
         })
+    }
+
+    /// Reads local records from the bucket, as a consumer would once their segment has left the disk.
+    fn download(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
+        let bucket = self.bucket.as_ref()?;
+        let log = self.replica.lineage();
+        let end = bucket.copied_end(self.replica, &log).filter(|end| offset < *end)?;
+        let log = Lineage { local_start: end, ..log };
+        let max_bytes = bytes.min(MAX_BYTES);
+        let read =
+            RemoteRead { offsets: offset..end, max_bytes, at_least_one_batch: true, wants_aborted: false };
+        for _ in 0..TIMEOUT.as_millis() / DOWNLOAD_PAUSE.as_millis() {
+            if let Poll::Ready(records) = bucket.read(self.replica, &log, &read) {
+                return records.ok()?.parts.into_iter().next();
+            }
+            std::thread::sleep(DOWNLOAD_PAUSE);
+        }
+        self.bucket = None;
+        None
     }
 
     /// True if a broker serves all its committed records without damage.
