@@ -136,7 +136,7 @@ impl Log {
         // Until the truncation, the checkpoint may have a log start that a loss has moved.
         self.set_loss(Some(match self.loss() {
             None | Some(Loss::End) => Loss::End,
-            earlier => Loss::salvaged(earlier, None, Offset::MAX),
+            Some(earlier) => Loss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
         }))?;
         if self.reader.state.write().closed.take().is_some() {
             shared.high_watermarks_file.lowered(self.partition());

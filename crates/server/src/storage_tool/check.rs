@@ -148,7 +148,9 @@ fn problems_of(log: &Log) -> Vec<String> {
     let reader = log.reader();
     let loss = log.loss().map(|loss| match reader.problem() {
         Some(problem) => format!("{name} has lost records, and is closed: {problem}"),
-        None if loss.gap().is_some() => format!("{name} has lost records, and is salvaged"),
+        None if loss.gap().is_some() && !loss.lacks_end() => {
+            format!("{name} has lost records, and is salvaged")
+        }
         None => format!("{name} has lost records. Its broker fetches them from another replica if it can"),
     });
     let damage = reader.damage().into_iter().map(|Damage { segment, bytes, offsets }| {

@@ -55,13 +55,14 @@ impl Session<'_> {
     fn salvage(&mut self, log: &mut Log, problems: &mut Vec<String>) -> Result<()> {
         let name = log.partition().clone();
         let is_named = !self.args.partitions.is_empty();
+        let lacks_end = log.loss().is_some_and(Loss::lacks_end);
         if log.is_closed() {
             let opened = Collect::default();
             log.salvage(opened.begin(&name, log.topic_id()), &mut |price| self.agrees(&name, price))?;
             opened.into_logs().into_iter().for_each(|opened| *log = opened);
-        } else if log.loss() == Some(Loss::End) && is_named && self.agrees(&name, &Salvage::default()) {
+        } else if lacks_end && is_named && self.agrees(&name, &Salvage::default()) {
             // The replica then no longer withdraws, so that Kafka's controllers can elect it.
-            log.set_loss(Some(Loss::salvaged(None, None, log.log_end())))?;
+            log.set_loss(Some(Loss::salvaged(log.loss(), None, log.log_end())))?;
         }
         verify_all(std::slice::from_ref(log), problems)?;
         for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {

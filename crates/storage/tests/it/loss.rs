@@ -256,7 +256,8 @@ fn repeats_a_refill_when_a_kill_interrupts_its_beginning() {
     let (dir, mut log) = reopen(&files);
     log.set_aside().expect("moves");
     drop((log, dir));
-    assert_eq!(reopen(&files).1.loss().and_then(Loss::former_start), Some(0));
+    let loss = reopen(&files).1.loss().expect("a loss");
+    assert_eq!((loss.former_start(), loss.must_withdraw(3)), (Some(0), true));
 }
 
 #[test]

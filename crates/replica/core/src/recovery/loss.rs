@@ -24,7 +24,8 @@ pub enum Loss {
     Salvaged {
         /// The first offset on disk before the loss, if the oldest segments are gone, too.
         former_start: Option<Offset>,
-        /// The first offset at which the log may differ from those of other replicas.
+        /// The first offset at which the log may differ from those of other replicas. It is `Offset::MAX` for
+        /// a log that lacks both its start and its end, and that no operator has accepted.
         gap: Offset,
     },
 }
@@ -71,10 +72,15 @@ impl Loss {
         matches!(self, Self::Closed { .. })
     }
 
+    /// True if the log is open but lacks its end, and no operator has accepted that.
+    pub fn lacks_end(self) -> bool {
+        matches!(self, Self::End | Self::Salvaged { gap: Offset::MAX, .. })
+    }
+
     /// True if the replica must withdraw, so that not even Kafka's controllers elect it. The only replica of
     /// a partition has nothing to wait for, unless its log is closed.
     pub fn must_withdraw(self, replicas: usize) -> bool {
-        self.is_closed() || (self == Self::End && replicas > 1)
+        self.is_closed() || (self.lacks_end() && replicas > 1)
     }
 
     /// Appends the encoding for the index store and for heartbeats.
@@ -126,6 +132,15 @@ mod tests {
             assert_eq!(Loss::merge(stored, None, 10), stored);
             assert!(Loss::merge(stored, START, 10).and_then(Loss::gap).is_some(), "it is no prefix");
             assert_eq!(Loss::merge(stored, CLOSED, 0), CLOSED);
+        }
+    }
+
+    #[test]
+    fn withdraws_without_its_start_and_end_until_a_salvage() {
+        for (stored, found) in [(START, Some(Loss::End)), (Some(Loss::End), START)] {
+            let loss = Loss::merge(stored, found, 10).expect("a loss");
+            assert_eq!([1, 3].map(|replicas| loss.must_withdraw(replicas)), [false, true]);
+            assert!(!Loss::salvaged(Some(loss), None, 10).must_withdraw(3));
         }
     }
 
