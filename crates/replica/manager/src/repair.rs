@@ -133,7 +133,8 @@ impl Repairs {
             let facts = Facts::of(registry.node, partition, min_isr, replica.has_lost_records(), has_damage);
             let step = case.repair.next(now, &facts);
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
-            let mut sources = Sources::new(&self.parts, replica);
+            let is_stopped = || self.is_stopped();
+            let mut sources = Sources::new(&self.parts, replica, &is_stopped);
             match step {
                 Step::Wait(at) if at > now => {
                     self.log_hopeless(replica, case);
@@ -145,7 +146,7 @@ impl Repairs {
                     case.repair.copied(registry.clock.ticks(), copied);
                 }
                 Step::ReadSource(node) => {
-                    let is_healthy = sources.is_healthy(node, &|| self.is_stopped());
+                    let is_healthy = sources.is_healthy(node);
                     case.repair.source_read(registry.clock.ticks(), node, is_healthy);
                 }
                 Step::StartOver => self.start_over(replica, case),
@@ -232,8 +233,9 @@ impl Repairs {
                 if !overlaps(&damage, &case.hopeless) {
                     tracing::error!(
                         "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
-                     again. Start the other replicas, or restore the file from a backup. To give up these records, \
-                     stop the broker and run `ottla storage salvage {}`",
+                         again. Start the other replicas, check the object store if the topic is tiered, or restore \
+                         the file from a backup. To give up these records, stop the broker and run \
+                         `ottla storage salvage {}`",
                         replica.name,
                         damage.offsets.start,
                         damage.offsets.end - 1,

@@ -41,6 +41,8 @@ type Link = (Arc<dyn LeaderLink>, Handle);
 pub(super) struct Sources<'a> {
     parts: &'a Parts,
     replica: &'a Replica,
+    /// Returns true once the broker shuts down.
+    is_stopped: &'a dyn Fn() -> bool,
     /// `None` for a broker that did not answer.
     links: HashMap<NodeId, Option<Link>>,
     /// `None` if the partition is not tiered, or if the bucket did not answer.
@@ -48,9 +50,9 @@ pub(super) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) fn new(parts: &'a Parts, replica: &'a Replica) -> Self {
+    pub(super) fn new(parts: &'a Parts, replica: &'a Replica, is_stopped: &'a dyn Fn() -> bool) -> Self {
         let bucket = replica.tiering().and_then(|_| replica.remote());
-        Self { parts, replica, links: HashMap::new(), bucket }
+        Self { parts, replica, is_stopped, links: HashMap::new(), bucket }
     }
 
     /// Returns about `bytes` of batches from `offset` on. The first of them is sound.
@@ -84,7 +86,8 @@ impl<'a> Sources<'a> {
         let max_bytes = bytes.min(MAX_BYTES);
         let read =
             RemoteRead { offsets: offset..end, max_bytes, at_least_one_batch: true, wants_aborted: false };
-        for _ in 0..TIMEOUT.as_millis() / DOWNLOAD_PAUSE.as_millis() {
+        let looks = 0..TIMEOUT.as_millis() / DOWNLOAD_PAUSE.as_millis();
+        for _ in looks.take_while(|_| !(self.is_stopped)()) {
             if let Poll::Ready(records) = bucket.read(self.replica, &log, &read) {
                 return records.ok()?.parts.into_iter().next();
             }
@@ -95,9 +98,9 @@ impl<'a> Sources<'a> {
     }
 
     /// True if a broker serves all its committed records without damage.
-    pub(super) fn is_healthy(&mut self, node: NodeId, is_stopped: &dyn Fn() -> bool) -> bool {
+    pub(super) fn is_healthy(&mut self, node: NodeId) -> bool {
         let mut read = SourceRead::default();
-        while !is_stopped() {
+        while !(self.is_stopped)() {
             let view = self.replica.view();
             let from = read.offset(view.log_start..view.local_start, view.high_watermark);
             if let Some(is_healthy) = read.answered(self.verify(node, from)) {
