@@ -109,7 +109,8 @@ impl DecisionBuilder<'_, '_> {
     ///
     /// The epochs show whether the leader acted on current metadata. Every member must be a replica on an
     /// active broker. The broker epoch must be current: a broker that has restarted may have lost records
-    /// (KIP-903).
+    /// (KIP-903). No replica joins a leader that is still withdrawn, because that leader could not resign by
+    /// withdrawing.
     fn check_report(
         &self,
         from: NodeId,
@@ -149,7 +150,7 @@ impl DecisionBuilder<'_, '_> {
         });
         let absent = |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
         let is_offline = |node: &NodeId| {
-            let is_withdrawn = partition.directory_of(*node) == Some(WITHDRAWN);
+            let is_withdrawn = [*node, from].iter().any(|it| partition.directory_of(*it) == Some(WITHDRAWN));
             !partition.is_in_sync(*node) && (is_withdrawn || !dir_online(self.image(), partition, *node))
         };
         if stale || isr.iter().any(absent) || isr.iter().any(is_offline) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_config::Layers;
-use ottla_metadata::{Image, Partition, Topic};
+use ottla_metadata::{Image, Partition, Topic, directory::WITHDRAWN};
 use ottla_types::{NodeId, TopicId, TopicPartitionId};
 
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
     bootstrap::MIN_ISR,
     invariants::broken_by,
     leadership::{Change, Rules},
+    recovery::Recovery,
 };
 
 /// Configuration key that allows unclean elections.
@@ -95,6 +96,21 @@ pub(crate) fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> 
     dir.is_none_or(|dir| image.broker(node).is_some_and(|broker| broker.has_online_dir(dir)))
 }
 
+/// True if the state of a replica's log allows it to become or stay the leader.
+///
+/// A withdrawn replica that has won an election stays the leader, because its broker can report the end of
+/// the withdrawal only after it has learned of the election.
+fn log_may_lead(
+    image: &Image,
+    reports: &Recovery,
+    id: TopicPartitionId,
+    partition: &Partition,
+    node: NodeId,
+) -> bool {
+    let is_elected = partition.leader == node && partition.directory_of(node) == Some(WITHDRAWN);
+    (is_elected || dir_online(image, partition, node)) && !reports.has_lost(node, id, partition)
+}
+
 impl DecisionBuilder<'_, '_> {
     /// Returns a partition, including changes that this decision made before.
     pub(crate) fn partition(&self, topic: &Topic, index: i32) -> Option<Arc<Partition>> {
@@ -142,12 +158,8 @@ impl DecisionBuilder<'_, '_> {
         let rules = self.rules(topic);
         let reports = &self.soft.recovery;
         let id = TopicPartitionId { topic: topic.id, partition: index };
-        let may_lead = |node| {
-            may(node)
-                && state.is_active(node)
-                && dir_online(&state.image, &old, node)
-                && !reports.has_lost(node, id, &old)
-        };
+        let may_lead =
+            |node| may(node) && state.is_active(node) && log_may_lead(&state.image, reports, id, &old, node);
         let new_dir = |node| state.new_dir(node);
         let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
@@ -187,11 +199,7 @@ impl DecisionBuilder<'_, '_> {
                 }
                 let reports = &self.soft.recovery;
                 let id = TopicPartitionId { topic: topic.id, partition: index };
-                let may_lead = |node| {
-                    up(node)
-                        && dir_online(&state.image, partition, node)
-                        && !reports.has_lost(node, id, partition)
-                };
+                let may_lead = |node| up(node) && log_may_lead(&state.image, reports, id, partition, node);
                 let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
                 let may_be_dead = |node| reports.may_be_dead(node);
