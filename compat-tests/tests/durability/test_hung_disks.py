@@ -8,10 +8,11 @@ import pytest
 
 from harness import balancing
 from harness.checks import balance
-from harness.disks import checks, logs
+from harness.disks import checks, consent, logs
 from harness.disks.client import GROUP, Client, error_in, produce_body
 from harness.disks.disk import Disk, LayeredDisk
 from harness.disks.logs import Partition
+from harness.disks.numbers import FIVE_PER_SEGMENT
 from harness.disks.watched import ANSWERS, HANGS, WatchedMachines
 from harness.nodes import log_dirs, view
 from harness.nodes.cluster import Node
@@ -301,6 +302,29 @@ def test_refuses_requests_when_a_single_node_hangs(new_watched, disk):
     end = client.produce(partition, build_batch([b"after"])) + 1
     values = [record.value for record in checks.read_to(machines, client, partition, end).records]
     assert values in ([b"before", b"stuck", b"after"], [b"before", b"after"])
+
+
+@pytest.mark.long
+def test_salvages_a_log_that_was_elected_during_a_hang(new_watched):
+    machines = new_watched("1", overrides=SHORT, two_dirs=(1,))
+    node, client, disk = machines.nodes[1], Client(machines), machines.second_disks[machines.nodes[1]]
+    for topic in ("closed", "hung"):
+        client.create(topic, [[1]], FIVE_PER_SEGMENT)
+        log_dirs.move(node, topic, [0], disk.place)
+    for _ in range(18):
+        client.produce(("closed", 0), build_batch([b" " * 200]))
+    machines.terminate(node)
+    sorted(disk.place.glob("closed-0/*.log"))[1].unlink()
+    machines.boot()
+    client.produce(HUNG[0], build_batch([b"before"]))
+    with Connection(node) as stuck, disk.frozen():
+        stuck.send(requests.produce(8, "hung", build_batch([b"stuck"])))
+        machines.until("a line about the hung dir", lambda: HANGS in node.log)
+        consent.elect_uncleanly(node, "closed")
+    assert client.produce(("closed", 0), build_batch([b"after"])) == 18
+    machines.until(
+        "the end of the withdrawal", lambda: not client.partitions(node, "closed")["closed", 0]["OfflineReplicas"]
+    )
 
 
 @pytest.mark.long

@@ -215,7 +215,8 @@ impl Hosting {
         for (replica, why) in std::mem::take(&mut self.unremoved) {
             self.remove(&replica, why);
         }
-        for replica in replicas {
+        // A salvage has replaced each closed log that was elected during the hang.
+        for replica in replicas.into_iter().filter(|replica| replica.is_in_service()) {
             assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
             let view = replica.view();
             if !view.is_leader && !view.is_held {

@@ -92,7 +92,7 @@ impl Hosting {
     pub(super) fn salvage_if_elected(&mut self, replica: &Replica, assigned: &Assigned) -> bool {
         let node = self.parts.registry.node;
         let is_elected = assigned.leader == node && assigned.directory_of(node) == Some(directory::WITHDRAWN);
-        if !is_elected || replica.is_stuck() || replica.is_offline() {
+        if !is_elected || replica.is_stuck() || replica.place().dir.is_offline() {
             return false;
         }
         let dir = Arc::clone(&replica.place().dir);
