@@ -9,7 +9,10 @@ use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
-use crate::{disk::Destroyed, log::Log};
+use crate::{
+    disk::Destroyed,
+    log::{Entry, Log},
+};
 
 /// The reason why a disk lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +47,9 @@ pub(super) struct Durability {
     /// The end of the records that the last unclean election has left on its leader alone, and the largest
     /// ISR that has had them since.
     sparse: (Offset, usize),
-    /// The offsets of each allowed removal of copies: by an election that has lost records, or by the
-    /// cancellation of an unfinished copy.
+    /// The offsets of each allowed removal of copies: by an election that has lost records, by the
+    /// cancellation of an unfinished copy, or by a refill that moves a broken log with the healthy copy of
+    /// a batch to a stray directory, while the leader's copy is corrupt.
     pub(super) removals: Vec<Range<Offset>>,
 }
 
@@ -266,10 +270,17 @@ impl Oracle {
         &mut self,
         node: NodeId,
         tp: TopicPartitionId,
+        intact: &[(Offset, Entry)],
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         self.starts_over += 1;
         let history = self.partitions.entry(tp).or_default();
+        let leader =
+            self.image.partition_by_id(tp.topic, tp.partition).and_then(|it| disks.log(it.leader, tp));
+        let is_needed = |(last, entry): &&(Offset, Entry)| {
+            leader.is_some_and(|log| log.damage.contains_key(last) && log.entry(*last) == Some(*entry))
+        };
+        history.durability.removals.extend(intact.iter().filter(is_needed).map(|(last, _)| *last..last + 1));
         let offsets = 0..history.end();
         history.durability.hits.push(Hit { node, offsets, cause: Cause::Damage });
         let is_in_sync =
