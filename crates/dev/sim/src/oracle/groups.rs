@@ -51,7 +51,9 @@ impl Groups {
     pub(super) fn committed(&mut self, batch: &Batch) -> Vec<Key> {
         let mut written = Vec::new();
         let Payload::Records(facts) = &*batch.payload else { return written };
-        for (key, value) in facts {
+        // Batches are committed again after a loss, but compaction may have removed records by then.
+        let stored = batch.stored_offsets();
+        for (at, (key, value)) in (batch.facts.base_offset..).zip(facts) {
             self.commits += 1;
             let (key, offset) = match Record::decode(key, value.as_deref()) {
                 Ok(Some(Record::Offset { group, topic, partition, value })) => {
@@ -71,7 +73,9 @@ impl Groups {
                 }
                 _ => continue,
             };
-            self.offsets.entry(key).or_default().push((self.commits, offset));
+            if stored.contains(&at) {
+                self.offsets.entry(key).or_default().push((self.commits, offset));
+            }
         }
         written
     }
