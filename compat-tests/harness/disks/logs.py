@@ -87,6 +87,24 @@ def surviving(segments: list[Path]) -> list[Record]:
     return found
 
 
+def after_power_cut(segments: list[Path]) -> Log:
+    """Returns the part of an uncompacted log that a start keeps."""
+    start, records = int(segments[0].stem) if segments else 0, surviving(segments)
+    return Log(start, records[-1].offset + 1 if records else start, records)
+
+
+def recoverable(replicas: list[Log]) -> list[Record]:
+    """Returns the records that an election must keep after all replicas have lost power.
+
+    That is every record of every log, with one exception from docs/durability.md. If retention has emptied a log, no
+    leader epoch shows that an older log continues it, so records that only this older log has may be given up.
+    The files do not show which replicas were in sync, so this also excuses a log that should have won as a member."""
+    emptied = max((log.start for log in replicas if not log.records), default=0)
+    longer = [log for log in replicas if log.records and log.end >= emptied]
+    is_unproven = len(longer) == 1 and longer[0].start < emptied
+    return [record for log in replicas for record in log.records if not is_unproven or record.offset < emptied]
+
+
 def disagreement(logs: dict[int, Log], compacted: bool) -> str | None:
     """Describes the first difference between the replicas of a partition, which are given by node.
 

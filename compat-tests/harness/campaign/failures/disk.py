@@ -92,8 +92,10 @@ def _on_some_disk(scene: Scene) -> set[RecordId]:
     """Returns the acknowledged records that a disk has. Compacted logs are left out: their gaps prove nothing."""
     history = scene.site.history
     partitions = history.sent.keys() - history.compacted
-    replicas = [node.segments(*partition) for node in scene.cluster.brokers for partition in partitions]
-    stored = {id_of(record.value) for segments in replicas for record in logs.surviving(segments)}
+    stored = set()
+    for partition in partitions:
+        replicas = [logs.after_power_cut(node.segments(*partition)) for node in scene.cluster.brokers]
+        stored |= {id_of(record.value) for record in logs.recoverable(replicas)}
     return stored & {one.id for one in list(history.acked)}
 
 
