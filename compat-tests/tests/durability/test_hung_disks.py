@@ -306,7 +306,9 @@ def test_refuses_requests_when_a_single_node_hangs(new_watched, disk):
 
 @pytest.mark.long
 def test_salvages_a_log_that_was_elected_during_a_hang(new_watched):
-    machines = new_watched("1", overrides=SHORT, two_dirs=(1,))
+    # The first heartbeat after the hang would no longer report the log, and no election could choose it.
+    times = SHORT | {"broker.heartbeat.interval.ms": "600000", SESSION: "3600000"}
+    machines = new_watched("1", overrides=times, two_dirs=(1,))
     node, client, disk = machines.nodes[1], Client(machines), machines.second_disks[machines.nodes[1]]
     for topic in ("closed", "hung"):
         client.create(topic, [[1]], FIVE_PER_SEGMENT)
