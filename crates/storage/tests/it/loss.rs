@@ -218,6 +218,18 @@ fn reads_the_producers_again_when_it_is_salvaged() {
 }
 
 #[test]
+fn lowers_the_stored_high_watermark_in_a_restamp() {
+    let files = closed();
+    damage(&files, 3, None);
+    let (dir, mut log) = reopen(&files);
+    salvage(&mut log);
+    log.set_high_watermark(10);
+    log.restamp(3, 5).expect("restamps");
+    drop((log, dir));
+    assert_eq!(reopen(&files).1.checkpointed_high_watermark(), Some(3));
+}
+
+#[test]
 fn begins_an_epoch_at_the_offset_of_a_restamp() {
     // The gap, the middle of a segment, and the active segment.
     for from in [3, 7, 9] {

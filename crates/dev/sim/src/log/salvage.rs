@@ -130,6 +130,7 @@ impl Log {
 
     /// Gives the batches from `from` on another epoch, and syncs them.
     pub(crate) fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) {
+        self.high_watermark = self.high_watermark.min(from);
         let later = self.batches.iter_mut().filter(|batch| batch.facts.base_offset >= from);
         later.for_each(|batch| batch.leader_epoch = epoch);
         self.epochs.truncate_to(from);
