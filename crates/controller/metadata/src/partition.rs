@@ -102,9 +102,9 @@ impl Partition {
     }
 
     /// True if compaction may remove committed tombstones and markers. A replica that is not in sync would
-    /// never get them.
+    /// never get them. A partition's only replica has them all, even while a restart keeps it out of the ISR.
     pub fn may_forget_deletions(&self) -> bool {
-        self.replicas.iter().all(|node| self.is_in_sync(*node))
+        self.replicas.len() == 1 || self.replicas.iter().all(|node| self.is_in_sync(*node))
     }
 
     /// True if `node` may withdraw its replica from a hung disk, because another replica is in sync.
@@ -156,5 +156,10 @@ mod tests {
         assert_eq!([1, 2, 3].map(|node| behind.is_eligible(node)), [true, true, false]);
         assert!(!behind.may_forget_deletions());
         assert!(Partition { isr: vec![2, 1], elr: Vec::new(), ..behind }.may_forget_deletions());
+    }
+
+    #[test]
+    fn forgets_deletions_when_the_only_replica_restarts() {
+        assert!(Partition { isr: Vec::new(), elr: vec![1], ..partition(&[1], 0) }.may_forget_deletions());
     }
 }
