@@ -195,10 +195,12 @@ def test_keeps_recent_pages_when_scrub_and_cleaner_read(new_node):
 def test_loads_only_what_it_sends_when_memory_is_small(new_node):
     broker, disk = new_node({"ottla.memory.bytes": str(64 * MIB)})
     broker.start()
-    written = fill(broker, 8, 25, 100_000)
+    # With this many partitions, two responses share no file. The kernel cannot drop a page while a socket buffer refers
+    # to it, so the last pages of the first response may stay cached.
+    written = fill(broker, 12, 25, 100_000)
     make_cold(broker, disk)
     with Connection(broker) as connection:
-        consumer = Consumer(connection, range(8))
+        consumer = Consumer(connection, range(12))
         first = consumer.poll()
         assert 2 * MIB < first <= 5 * MIB
         disk.forget()
