@@ -70,7 +70,7 @@ impl SharedDir {
 }
 
 impl Log {
-    /// Lowers the stored high watermark before a truncation to `offset`.
+    /// Lowers the stored high watermark before the batches from `offset` on are removed or replaced.
     pub(crate) fn lower_high_watermark(&self, offset: Offset) -> Result<(), Fault> {
         self.set_high_watermark(self.reader.high_watermark.load(Ordering::Relaxed).min(offset));
         self.reader.shared.correct_high_watermark(self.partition())

@@ -219,6 +219,11 @@ pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLo
     }
     producers::restore(&log, checkpoint, &found.findings, &mut *loader)?;
     let was_closed = reader.state.write().closed.take().is_some();
+    if was_closed {
+        // The file has kept the high watermark from before the loss, which new batches must not inherit.
+        shared.high_watermarks_file.lowered(log.partition());
+        shared.correct_high_watermark(log.partition())?;
+    }
     if found.is_stale || was_closed {
         // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
         // batches at the same offsets for the lost ones.

@@ -142,10 +142,7 @@ impl Log {
     /// [`ReadError`] if a batch is damaged, or if the disk fails or has no room for a copy of one segment.
     pub fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Result<(), ReadError> {
         // The batches of the new epoch are not committed yet, even if the broker restarts.
-        if self.checkpointed_high_watermark() > Some(from) {
-            self.set_high_watermark(from);
-        }
-        self.reader.shared.correct_high_watermark(self.partition())?;
+        self.lower_high_watermark(from)?;
         let first = self.reader.state.read().segment_of(from);
         let segments =
             if from < self.log_end() { self.reader.segments().split_off(first) } else { Vec::new() };

@@ -230,6 +230,21 @@ fn lowers_the_stored_high_watermark_in_a_restamp() {
 }
 
 #[test]
+fn lowers_the_stored_high_watermark_when_the_end_is_given_up() {
+    let files = TestDir::new();
+    let (dir, log) = create(&files);
+    log.set_high_watermark(10);
+    stop((dir, log));
+    damage(&files, 9, None);
+    let (dir, mut log) = reopen(&files);
+    salvage(&mut log);
+    log.append(&[simple(9, 1000)]).expect("appends");
+    drop((log, dir));
+    let (_dir, log) = reopen(&files);
+    assert_eq!((log.log_end(), log.checkpointed_high_watermark()), (10, Some(9)));
+}
+
+#[test]
 fn begins_an_epoch_at_the_offset_of_a_restamp() {
     // The gap, the middle of a segment, and the active segment.
     for from in [3, 7, 9] {
