@@ -45,8 +45,8 @@ pub(crate) enum Note {
     Truncated { tp: TopicPartitionId, epoch: LeaderEpoch, removed: Vec<(Offset, Entry)> },
     /// A damaged replica got a copy of a batch.
     Repairs { copied: Copied },
-    /// A damaged replica gave up all its records. `intact` has them if it had lost others before.
-    StartedOver { tp: TopicPartitionId, intact: Vec<(Offset, Entry)> },
+    /// A damaged replica gave up all its records.
+    StartedOver { tp: TopicPartitionId },
     /// A salvage has filled these gaps, and has left this log. It knew the outcomes before `known_end`.
     Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>>, known_end: Offset },
     /// A follower wrote this batch to its disk.

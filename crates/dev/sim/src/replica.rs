@@ -121,12 +121,7 @@ impl Replica {
         let cuts = effects.truncate_to.is_some() || effects.start_over_at.is_some();
         let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
         if is_replaced && (effects.keeps_files || self.partition.must_refill()) {
-            let files = log.files();
-            let is_intact =
-                |offset: &Offset| self.partition.must_refill() && !files.damage.contains_key(offset);
-            let offsets = (files.start()..files.end()).filter(is_intact);
-            let intact = offsets.filter_map(|offset| Some((offset, files.entry(offset)?))).collect();
-            env.note(Note::StartedOver { tp: self.tp, intact });
+            env.note(Note::StartedOver { tp: self.tp });
         } else if cuts {
             let removed = log.entries_from(effects.truncate_to.unwrap_or(0));
             env.note(Note::Truncated { tp: self.tp, epoch: self.partition.leader_epoch(), removed });

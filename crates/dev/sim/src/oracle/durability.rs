@@ -9,10 +9,7 @@ use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, partition::History, wrong};
-use crate::{
-    disk::Destroyed,
-    log::{Entry, Log},
-};
+use crate::{disk::Destroyed, log::Log};
 
 /// The reason why a disk lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,9 +44,8 @@ pub(super) struct Durability {
     /// The end of the records that the last unclean election has left on its leader alone, and the largest
     /// ISR that has had them since.
     sparse: (Offset, usize),
-    /// The offsets of each allowed removal of copies: by an election that has lost records, by the
-    /// cancellation of an unfinished copy, or by a refill that moves a broken log with the healthy copy of
-    /// a batch to a stray directory, while the leader's copy is corrupt.
+    /// The offsets of each allowed removal of copies: by an election that has lost records, or by the
+    /// cancellation of an unfinished copy.
     pub(super) removals: Vec<Range<Offset>>,
 }
 
@@ -134,12 +130,13 @@ impl Durability {
         self.hits.iter().filter(move |hit| hit.offsets.contains(&offset))
     }
 
-    /// Forgets a node's faults as far as it has synced the committed records again.
+    /// Forgets a node's faults as far as it has synced the committed records again. If an election has given
+    /// up all records of a fault, the fault excuses no offset, but stays until the node's refill is complete.
     pub(super) fn repaired(&mut self, node: NodeId, end: Offset) {
         for hit in self.hits.iter_mut().filter(|hit| hit.node == node) {
             hit.offsets.start = hit.offsets.start.max(end);
         }
-        self.hits.retain(|hit| hit.node != node || !hit.offsets.is_empty());
+        self.hits.retain(|hit| hit.node != node || end < hit.offsets.end);
     }
 
     /// True if a node has lost files, and still lacks their records.
@@ -270,17 +267,10 @@ impl Oracle {
         &mut self,
         node: NodeId,
         tp: TopicPartitionId,
-        intact: &[(Offset, Entry)],
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         self.starts_over += 1;
         let history = self.partitions.entry(tp).or_default();
-        let leader =
-            self.image.partition_by_id(tp.topic, tp.partition).and_then(|it| disks.log(it.leader, tp));
-        let is_needed = |(last, entry): &&(Offset, Entry)| {
-            leader.is_some_and(|log| log.damage.contains_key(last) && log.entry(*last) == Some(*entry))
-        };
-        history.durability.removals.extend(intact.iter().filter(is_needed).map(|(last, _)| *last..last + 1));
         let offsets = 0..history.end();
         history.durability.hits.push(Hit { node, offsets, cause: Cause::Damage });
         let is_in_sync =
@@ -366,5 +356,17 @@ mod tests {
         durability.lost_from(7, 7);
         durability.acknowledged = 10;
         assert!(excused(&durability).is_empty(), "a new record has offset 7");
+    }
+
+    #[test]
+    fn remembers_lost_files_until_the_end_of_the_refill() {
+        let hits = vec![Hit { node: 1, offsets: 8..9, cause: Cause::LostFiles }];
+        let mut durability = Durability { hits, ..Durability::default() };
+        durability.lost_from(8, 8);
+        durability.acknowledged = 10;
+        durability.repaired(1, 7);
+        assert!(durability.lacks_files() && excused(&durability).is_empty());
+        durability.repaired(1, 8);
+        assert!(!durability.lacks_files());
     }
 }

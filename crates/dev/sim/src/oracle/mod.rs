@@ -199,7 +199,7 @@ impl Oracle {
             Note::Salvaged { tp, log, gaps, known_end } => {
                 self.keeps_outcomes(node, *tp, log, (gaps, *known_end))
             }
-            Note::StartedOver { tp, intact } => self.started_over(node, *tp, intact, disks),
+            Note::StartedOver { tp } => self.started_over(node, *tp, disks),
             Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
             Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
             Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
