@@ -9,7 +9,7 @@ import random
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 
-from harness import topics
+from harness import tiering, topics
 from harness.campaign.crew import Crew
 from harness.campaign.leaders import Leaders
 from harness.campaign.machines import SiteCluster
@@ -103,6 +103,13 @@ class Workload(Crew):
             self.leaders = self._parts.enter_context(closing(Leaders(self._cluster, self._spread_topic("probed", 1))))
         if with_librdkafka:
             self._start_librdkafka()
+
+    def until_offloaded(self) -> None:
+        """Hurries the threads until one more segment of a tiered partition exists only in the bucket."""
+        local_start = lambda: self._cluster.client.list_offset(self.busiest[0], tiering.EARLIEST_LOCAL)
+        before = local_start()
+        self.flow(0)
+        self._cluster.until(f"an offloaded segment of {self.busiest[0]}", lambda: local_start() > before)
 
     def close(self) -> None:
         super().close()

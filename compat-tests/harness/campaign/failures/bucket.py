@@ -187,7 +187,8 @@ def _kill_in_transfer(scene: Scene) -> str:
         topic, index = partition_of(cluster.until(f"a {method} of {suffix}", lambda: hit)[0])
         cluster.kill(cluster.nodes[view.partitions(cluster, topic)[index].leader])
         cluster.boot()
-    site.workload.flow(30)
+    # Otherwise the next round would kill the first transfer of the new process, and no copy would ever finish.
+    site.workload.until_offloaded()
     return f"at a {method} of {suffix} with {fault.name}"
 
 
