@@ -8,6 +8,7 @@ import org.apache.kafka.streams.KeyValue;
 import org.apache.kafka.streams.StoreQueryParameters;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.errors.InvalidStateStoreException;
+import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.state.HostInfo;
 import org.apache.kafka.streams.state.QueryableStoreTypes;
@@ -48,9 +49,20 @@ public final class WordCount {
             config.put("consumer.heartbeat.interval.ms", 500);
         }
         KafkaStreams streams = new KafkaStreams(builder.build(), config);
+        streams.setUncaughtExceptionHandler(error -> isRaceInConsumer(error.getCause())
+            ? StreamThreadExceptionResponse.REPLACE_THREAD : StreamThreadExceptionResponse.SHUTDOWN_CLIENT);
         streams.start();
         for (Scanner words = new Scanner(System.in); words.hasNextLine(); )
             System.out.println(query(streams, words.nextLine()));
+    }
+
+    /**
+     * True for a race in the consumer of Kafka 4.4.0, which no broker can prevent: its network thread learns of a new leader
+     * epoch and invalidates a position, while `poll` advances that position. Every other error ends the program.
+     */
+    private static boolean isRaceInConsumer(Throwable cause) {
+        return cause instanceof IllegalStateException
+            && "Cannot set a new position without a valid current position".equals(cause.getMessage());
     }
 
     /** Returns JSON: the ports of the instances that have the word, and its count in this instance. Null if not known yet. */
