@@ -98,7 +98,7 @@ def test_keeps_a_planned_switch_when_all_power_is_cut(new_switcher):
 def test_keeps_lowered_offsets_when_all_power_is_cut(new_switcher):
     switcher = new_switcher("emergency-switch,power-cut-all")
     standby = switcher.standby
-    switcher.lose_copied_tail()
+    switcher.lose_copied_tail(is_certain=True)
     beyond = mirror.offsets(standby)
     switcher.mirror.run("--stop")
     lowered = mirror.offsets(standby)

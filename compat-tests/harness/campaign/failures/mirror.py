@@ -4,12 +4,14 @@ The other failures of the plan do not get rounds of their own. They interrupt th
 runs in a second thread, while the first one injects a failure before, in or directly after it.
 """
 
+import os
 import random
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 
 from harness import mirroring, settings, tiering
 from harness.campaign import forks, health, observations
@@ -299,19 +301,29 @@ class Switcher(Extension):
         self.main.cut_power(*self.main.brokers)
         return logs
 
-    def lose_copied_tail(self) -> Logs:
-        """Lets the standby lose records that its groups have passed."""
-        self._write_unsynced(self.standby)
+    def lose_copied_tail(self, is_certain: bool = False) -> Logs:
+        """Lets the standby lose records that its groups have passed.
+
+        The kernel may write the records before the power cut. With `is_certain`, they are removed even then. That
+        needs logs that are too short to roll, because a broker syncs after a roll."""
+        synced = self._write_unsynced(self.standby)
         logs = self._kill_main()
         self.standby.cut_power(*self.standby.brokers, last_writes=_persist_offsets)
+        if is_certain:
+            for file, size in synced.items():
+                os.truncate(file, size)
         settle(self.standby)
         return logs
 
-    def _write_unsynced(self, cluster) -> None:
+    def _write_unsynced(self, cluster) -> dict[Path, int]:
+        """Returns the synced size of each segment of the cluster's topics."""
         self._until_copied()
         cluster.sync()
+        files = [file for node in cluster.brokers for one in PARTITIONS for file in node.segments(*one)]
+        synced = {file: file.stat().st_size for file in files}
         self.applications.write()
         self._until_copied()
+        return synced
 
 
 def settle(cluster) -> None:
