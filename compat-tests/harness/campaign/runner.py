@@ -59,9 +59,6 @@ class Campaign:
             with self._noting_errors():
                 self.site.start(parts)
                 self.verdict.prepare(Loss.NONE)
-                if self.plan.tiered:
-                    # Power cuts can follow each other so quickly that no copy finishes between them.
-                    self.site.workload.until_offloaded()
                 self._until_working("at the start")
             self._parts = parts.pop_all()
         return self

@@ -58,7 +58,7 @@ public final class WordCount {
 
     /**
      * True for a race in the consumer of Kafka 4.4.0, which no broker can prevent: its network thread learns of a new leader
-     * epoch and invalidates a position, while `poll` advances that position. Every other error ends the program.
+     * epoch and invalidates a position, while `poll` advances that position. Every other error stops the client.
      */
     private static boolean isRaceInConsumer(Throwable cause) {
         return cause instanceof IllegalStateException
