@@ -364,6 +364,8 @@ def test_refuses_only_first_and_far_ids_when_the_store_is_down(new_broker, proxy
         assert [send_import(broker, team, FAR + step).status for step in (1, 2, 100_000)] == [200] * 3
 
     lose_and_restore(broker)
+    # After a start, the topic is served only when the store has listed its objects (OT-32).
+    Api(broker).get("/subjects")
     with proxy.faulty(Fault.REFUSE):
         assert min(ids.add(broker, "", ":.late:")) > 1_000_000
         assert ids.add(broker, team)[0] > FAR + 100_000
