@@ -126,9 +126,14 @@ impl DecisionBuilder<'_, '_> {
                 let since = since.map_or(now, |(_, since)| *since);
                 let ballot = self.ballot(id, partition, rules);
                 let has_reports = ballot.has_reports();
+                // A suspicion alone must not give up a log. The next heartbeat or the fencing settles it.
+                let is_in_doubt =
+                    |node: &NodeId| state.is_active(*node) && self.soft.recovery.may_be_dead(*node);
+                let has_timed_out =
+                    now.since(since) >= timeout_ms && !partition.replicas.iter().any(is_in_doubt);
                 let leader = match rules.unclean_election {
                     true => ballot.unclean_winner(),
-                    false => ballot.automatic_winner(now.since(since) >= timeout_ms),
+                    false => ballot.automatic_winner(has_timed_out),
                 };
                 if self.facts.len() >= MAX_ELECTIONS_PER_DECISION {
                     self.soft.timers.set(Timer::Recover, now);
