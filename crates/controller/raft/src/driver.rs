@@ -32,8 +32,8 @@ const QUEUE_CAPACITY: usize = 4096;
 const MAX_EVENTS_PER_ROUND: usize = 1024;
 /// Maximum age of the view for `DescribeQuorum`, in milliseconds.
 const MAX_VIEW_AGE_MS: i64 = 50;
-/// Time in milliseconds that a stopping leader waits for its successor.
-const LEADERSHIP_TRANSFER_MS: i64 = 1000;
+/// Longest time in milliseconds that a stopping member waits for [`Core::has_resigned`].
+const RESIGNATION_MS: i64 = 1000;
 
 /// Receives the committed state.
 pub type Publish<M> = Box<dyn FnMut(&<M as Machine>::State) + Send>;
@@ -87,8 +87,8 @@ pub struct Running<M: Machine> {
 }
 
 impl<M: Machine> Running<M> {
-    /// Processes the queued events, stops the thread and waits for it. A leader first transfers its
-    /// leadership, which needs a working transport. Syncs the metadata log.
+    /// Processes the queued events, stops the thread and waits for it. The member first
+    /// [resigns](Core::has_resigned), which needs a working transport. Syncs the metadata log.
     pub fn stop(self) {
         self.stopping.store(true, Ordering::Relaxed);
         // The send fails if the thread has already ended.
@@ -196,7 +196,7 @@ struct Driver<M: Machine> {
     status: watch::Sender<Status>,
     shared: Arc<HandleState>,
     next_token: u64,
-    /// Time at which a stopping leader no longer waits for its successor. `None` before the stop.
+    /// Time at which a stopping member no longer waits for the others. `None` before the stop.
     leave_by: Option<Millis>,
     /// Time, status and voters of the last published view, and its number of members with a known log end.
     published_view: Option<(Millis, Status, Membership, usize)>,
@@ -226,8 +226,8 @@ impl<M: Machine> Driver<M> {
         });
     }
 
-    /// Handles events in rounds. After [`Event::Stop`], continues until another member leads or `leave_by`
-    /// has passed.
+    /// Handles events in rounds. After [`Event::Stop`], continues until the member has resigned or
+    /// `leave_by` has passed.
     fn serve(&mut self) -> Result<(), RaftError> {
         self.process()?;
         while let Some(first) = self.wait() {
@@ -292,7 +292,7 @@ impl<M: Machine> Driver<M> {
             Event::Snapshot => self.core.snapshot(),
             Event::Stop => {
                 self.core.resign();
-                self.leave_by = Some(ctx.now.plus(LEADERSHIP_TRANSFER_MS));
+                self.leave_by = Some(ctx.now.plus(RESIGNATION_MS));
             }
         }
     }

@@ -96,10 +96,14 @@ impl<M: Machine> Core<M> {
         self.leaving = true;
     }
 
-    /// True if [`resign`](Self::resign) is complete: this member does not lead, or no other voter can take
-    /// over.
+    /// True if [`resign`](Self::resign) is complete, so that the member can stop.
+    ///
+    /// A leader waits while another voter can take over. Any other member waits until its entries are
+    /// committed, because only then are they in the metadata log. If Kafka takes over the directories, it
+    /// relies on finding each committed record in a majority of these logs.
     pub fn has_resigned(&self) -> bool {
-        self.leaving && (!self.leads() || self.successor().is_none())
+        let has_applied_all = self.raw.store().last() == self.applied.0;
+        self.leaving && if self.leads() { self.successor().is_none() } else { has_applied_all }
     }
 
     /// Returns the active voter with the longest log, except this member.

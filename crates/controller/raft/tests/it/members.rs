@@ -1,7 +1,7 @@
 //! Quorums of several members on simulated disks and networks. Leaders lose power, are cut off and return
 //! without unsynced data. Members receive snapshots, join, leave, and get invalid messages.
 
-use ottla_raft::{InitialVoters, Membership, PeerInfo, Voter, VoterChange};
+use ottla_raft::{InitialVoters, Membership, MetadataLog, PeerInfo, Voter, VoterChange};
 use ottla_types::NodeId;
 use uuid::Uuid;
 
@@ -144,6 +144,35 @@ fn transfers_leadership_when_leader_stops() {
         assert!(world.now - before < 50, "seed {seed}: {} ms without a leader", world.now - before);
         world.kill(leader, false);
         world.create("after");
+    }
+}
+
+/// Kafka reads only the metadata logs, so it could otherwise elect a member without the last change.
+#[test]
+fn leaves_last_change_on_a_majority_when_all_stop() {
+    for delay in 0..5 {
+        let mut world = World::new(delay.try_into().expect("small"), 3);
+        world.broker();
+        world.agree();
+        let leader = world.elected();
+        world.submit(leader, support::create("last", 1));
+        world.process(leader);
+        world.run(delay);
+        for id in 1..=3 {
+            world.with(id, |core, _| core.resign());
+        }
+        // The driver stops a member after one second at the latest.
+        for _ in 0..1000 {
+            for id in 1..=3 {
+                if world.with(id, |core, _| core.has_resigned()) == Some(true) {
+                    world.kill(id, false);
+                }
+            }
+            world.pass();
+        }
+        let mut ends: Vec<_> = world.members.values().map(|member| MetadataLog::end(&member.disk)).collect();
+        ends.sort_unstable();
+        assert_eq!(ends[1], ends[2], "stop after {delay} ms: the logs end at {ends:?}");
     }
 }
 
