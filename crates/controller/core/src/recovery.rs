@@ -126,7 +126,7 @@ impl DecisionBuilder<'_, '_> {
                 let since = since.map_or(now, |(_, since)| *since);
                 let ballot = self.ballot(id, partition, rules);
                 let has_reports = ballot.has_reports();
-                // A suspicion alone must not give up a log. The next heartbeat or the fencing settles it.
+                // A suspected broker is awaited until it sends a heartbeat or is fenced.
                 let is_in_doubt =
                     |node: &NodeId| state.is_active(*node) && self.soft.recovery.may_be_dead(*node);
                 let has_timed_out =
