@@ -94,7 +94,7 @@ pub struct Core<M: Machine> {
     stranded: Stranded,
     /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
     next_handover: Millis,
-    /// True once this member is about to stop. It must not lead any more.
+    /// True once this member is about to stop. It accepts no commands, and passes any leadership on.
     leaving: bool,
     noted_leader: (Option<NodeId>, LeaderEpoch),
     /// Sender and reason of the last rejected message. Members repeat a message several times a second, but

@@ -24,7 +24,8 @@ impl<M: Machine> Core<M> {
         if leads && self.opened_term != term {
             self.open_term(term, ctx)?;
         }
-        if self.leaving && leads {
+        // Once the successor campaigns, the voters ignore this leader's commits.
+        if self.leaving && leads && self.has_majority_applied_all() {
             self.transfer_leadership();
         }
         Ok(())
@@ -91,19 +92,31 @@ impl<M: Machine> Core<M> {
     }
 
     /// Stops accepting commands and transfers leadership to another voter, if one is up to date. The core
-    /// keeps running until it is stopped, but does not lead again.
+    /// keeps running until it is stopped, but starts no election by itself.
     pub fn resign(&mut self) {
         self.leaving = true;
     }
 
     /// True if [`resign`](Self::resign) is complete, so that the member can stop.
     ///
-    /// A leader waits while another voter can take over. Any other member waits until its entries are
-    /// committed, because only then are they in the metadata log. If Kafka takes over the directories, it
-    /// relies on finding each committed record in a majority of these logs.
+    /// An entry reaches a member's metadata log only when the member knows that it is committed. If Kafka
+    /// takes over the directories, it relies on finding each committed record in a majority of these logs. So
+    /// a follower waits until it has applied its entries, and a leader until a majority has. A leader also
+    /// waits while another voter can take over.
     pub fn has_resigned(&self) -> bool {
-        let has_applied_all = self.raw.store().last() == self.applied.0;
-        self.leaving && if self.leads() { self.successor().is_none() } else { has_applied_all }
+        self.leaving
+            && match self.leads() {
+                true => self.has_majority_applied_all() && self.successor().is_none(),
+                false => self.raw.store().last() == self.applied.0,
+            }
+    }
+
+    /// True if most voters have told this leader that they know its last entry to be committed.
+    fn has_majority_applied_all(&self) -> bool {
+        let raft = &self.raw.raft;
+        let voters = &self.conf().voters;
+        let progress = voters.iter().filter_map(|id| raft.prs().get(*id));
+        2 * progress.filter(|it| it.committed_index >= raft.raft_log.last_index()).count() > voters.len()
     }
 
     /// Returns the active voter with the longest log, except this member.

@@ -150,29 +150,31 @@ fn transfers_leadership_when_leader_stops() {
 /// Kafka reads only the metadata logs, so it could otherwise elect a member without the last change.
 #[test]
 fn leaves_last_change_on_a_majority_when_all_stop() {
-    for delay in 0..5 {
-        let mut world = World::new(delay.try_into().expect("small"), 3);
+    for seed in 0..200 {
+        let voters = if seed % 2 == 0 { 3 } else { 5 };
+        let mut world = World::new(seed, voters);
         world.broker();
         world.agree();
         let leader = world.elected();
         world.submit(leader, support::create("last", 1));
         world.process(leader);
-        world.run(delay);
-        for id in 1..=3 {
-            world.with(id, |core, _| core.resign());
-        }
+        let mut random = seed;
+        let stops: Vec<_> = (1..=voters).map(|id| (id, next(&mut random) % 6)).collect();
         // The driver stops a member after one second at the latest.
-        for _ in 0..1000 {
-            for id in 1..=3 {
-                if world.with(id, |core, _| core.has_resigned()) == Some(true) {
-                    world.kill(id, false);
+        for ms in 0..1000 {
+            for (id, _) in stops.iter().filter(|(_, at)| *at <= ms) {
+                world.with(*id, |core, _| core.resign());
+                world.process(*id);
+                if world.with(*id, |core, _| core.has_resigned()) == Some(true) {
+                    world.kill(*id, false);
                 }
             }
-            world.pass();
+            // A slow member lets the others go ahead.
+            world.stall([stops[usize::try_from(next(&mut random)).expect("64 bits") % stops.len()].0], 1);
         }
         let mut ends: Vec<_> = world.members.values().map(|member| MetadataLog::end(&member.disk)).collect();
         ends.sort_unstable();
-        assert_eq!(ends[1], ends[2], "stop after {delay} ms: the logs end at {ends:?}");
+        assert_eq!(ends[ends.len() / 2], ends[ends.len() - 1], "seed {seed}: the logs end at {ends:?}");
     }
 }
 
