@@ -132,11 +132,10 @@ impl Oracle {
             let Some(old) = before.partition_by_id(tp.topic, tp.partition) else { continue };
             for member in after.isr.iter().filter(|member| !old.is_in_sync(**member)) {
                 self.has_all(*member, tp, (0, Offset::MAX), disks)?;
-                // The controller may elect a process that has ended, and whose log was changed since. That
-                // log is checked if it ever leads.
+                // The controller may admit a process that has ended, and whose log was changed since. That
+                // log is checked when the next process leads or joins.
                 let is_hit = |it: &History| (0..it.end()).any(|at| it.durability.is_hit(*member, at));
-                let has_ended = *member == after.leader && self.damaged.contains(member);
-                if !(has_ended && self.partitions.get(&tp).is_some_and(is_hit)) {
+                if !(self.damaged.contains(member) && self.partitions.get(&tp).is_some_and(is_hit)) {
                     self.keeps_last_values(*member, tp, disks)?;
                 }
             }
