@@ -3,7 +3,10 @@
 use ottla_types::{NodeId, Offset};
 
 use super::{Disks, Oracle, partition::History};
-use crate::{env::Note, log::Entry};
+use crate::{
+    env::Note,
+    log::{Entry, Log},
+};
 
 impl History {
     /// True if the bucket may have two copies of `offset` with the same epoch: one from an elected log with a
@@ -15,6 +18,13 @@ impl History {
     /// True if the bucket may have a record in the committed gap at `offset`.
     pub(super) fn may_fill(&self, offset: Offset) -> bool {
         self.is_gap(offset) && self.has_two_copies(offset)
+    }
+
+    /// True if the elected log begins after the committed gap at `offset`, and `log` has its first record.
+    /// Such a follower keeps the records that the leader has lost until it learns the leader's log start.
+    pub(super) fn precedes_elected(&self, log: &Log, offset: Offset) -> bool {
+        self.is_gap(offset)
+            && self.unclean.first.is_some_and(|(at, entry)| offset < at && log.entry(at) == Some(entry))
     }
 
     /// True if a leader may have had no record at this committed offset.

@@ -436,7 +436,8 @@ impl Oracle {
         let is_excused = |offset| is_damaged && history.durability.is_hit(member, offset);
         let mut lacked = (from..to.min(history.end())).filter_map(|at| history.lacks(log, at, at + 1));
         let is_source_gap = |offset| history.is_gap(offset) && history.copies.gaps.contains(&offset);
-        match lacked.find(|offset| !is_excused(*offset) && !is_source_gap(*offset)) {
+        let has_more = |offset| log.is_some_and(|log| history.precedes_elected(log, offset));
+        match lacked.find(|offset| !is_excused(*offset) && !is_source_gap(*offset) && !has_more(*offset)) {
             Some(offset) => {
                 let has = log.map(|log| log.start()..log.end());
                 let deleted = history.deleted;

@@ -57,6 +57,8 @@ pub(super) struct Unclean {
     last_loss: Option<LeaderEpoch>,
     /// The log end of the last of these leaders at its start. Its log may have gaps before this offset.
     pub(super) damaged_before: Offset,
+    /// The first record of that leader's log, with its offset.
+    pub(super) first: Option<(Offset, Entry)>,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
     /// True once any election from outside the eligible replicas is committed.
@@ -243,6 +245,7 @@ impl History {
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
         self.unclean.epochs.insert(elected);
         self.unclean.damaged_before = log.end();
+        self.unclean.first = log.entry(log.start()).map(|entry| (log.start(), entry));
         let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
         for (offset, (entry, _)) in (fork..).zip(self.committed.split_off(kept)) {
