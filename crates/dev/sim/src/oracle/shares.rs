@@ -128,7 +128,10 @@ impl Shares {
     /// Notes a committed batch of `__consumer_offsets`.
     pub(super) fn group_changed(&mut self, batch: &Batch) {
         let Payload::Records(records) = &*batch.payload else { return };
-        for record in records.iter().filter_map(|(key, value)| Record::decode(key, value.as_deref()).ok()?) {
+        // After a loss, batches are committed again, but without the records that compaction has removed.
+        let offsets = batch.stored_offsets();
+        let stored = (batch.facts.base_offset..).zip(records).filter(|(offset, _)| offsets.contains(offset));
+        for record in stored.filter_map(|(_, (key, value))| Record::decode(key, value.as_deref()).ok()?) {
             match record {
                 Record::Share(_, ModernRecord::Epoch(Some(it))) => {
                     self.group_epoch = self.group_epoch.max(it.epoch)
