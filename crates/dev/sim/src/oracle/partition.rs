@@ -512,12 +512,7 @@ impl Oracle {
                         leader.entry(*offset) != log.entry(*offset)
                             && !committed.is_some_and(|it| it.has_two_copies(*offset))
                     });
-                    // The leader's log may begin with a gap.
-                    let keeps_deleted = (log.start()..leader.start()).any(|offset| {
-                        offset < leader.start()
-                            || (log.entry(offset).is_some()
-                                && !committed.is_some_and(|it| it.has_two_copies(offset)))
-                    });
+                    let keeps_deleted = log.start() < leader.start();
                     if log.end() != leader.end() || keeps_deleted || differs.is_some() {
                         let ranges = [leader, log].map(|log| log.start()..log.end());
                         let what = format!("have {ranges:?}, differ at {differs:?}");
