@@ -143,23 +143,35 @@ impl History {
     fn check_lost_start(
         &self,
         (node, log): (NodeId, &Log),
-        tp: TopicPartitionId,
+        (tp, epoch): (TopicPartitionId, LeaderEpoch),
         election: &Election,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
-        let starts_earlier = |other: &NodeId| {
-            election.due.contains(other)
-                && disks.log(*other, tp).is_some_and(|it| it.loss.is_none() && it.start() < log.start())
+        let is_in_own_gap = |offset: Offset| offset < log.end() && log.entry(offset).is_none();
+        let has_more = |other: &Log| {
+            let fills_gap = |offset| {
+                !self.is_in(log, offset) && other.entry(offset).is_some() && self.is_in(other, offset)
+            };
+            (self.deleted < log.start().min(self.end()) && other.start() < log.start())
+                || (self.deleted..self.end()).filter(|offset| is_in_own_gap(*offset)).any(fills_gap)
         };
+        let due = election.members.iter().filter(|other| election.due.contains(other));
+        let mut intact = due.filter_map(|other| disks.log(*other, tp)).filter(|other| other.loss.is_none());
         let gives_up = self.deleted < log.start().min(self.end());
-        if gives_up && (!election.members.contains(&node) || election.members.iter().any(starts_earlier)) {
+        if (gives_up && !election.members.contains(&node)) || intact.any(has_more) {
             return wrong(
                 "most-complete-leads",
                 format!("{tp:?}: node {node} leads without its oldest records"),
             );
         }
-        let is_in_own_gap = |offset: Offset| offset < log.end() && log.entry(offset).is_none();
-        self.check_excuses(tp, log, (self.deleted..self.end()).filter(|offset| !is_in_own_gap(*offset)))
+        // The records after a gap have received the epoch in which the winner leads.
+        let is_restamped = |offset: Offset| {
+            let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
+            log.entry(offset) == Some(Entry { leader_epoch: epoch, ..committed })
+        };
+        let others =
+            (self.deleted..self.end()).filter(|offset| !is_in_own_gap(*offset) && !is_restamped(*offset));
+        self.check_excuses(tp, log, others)
     }
 
     /// Checks the excuse for each committed record at these offsets that the winner's `log` lacks.
@@ -310,7 +322,7 @@ impl Oracle {
         let earlier = history.unclean.awaited.extract_if(.., |election| election.epoch <= epoch);
         if let Some(election) = earlier.last() {
             if has_lost_start && !election.allowed {
-                history.check_lost_start((node, log), tp, &election, disks)?;
+                history.check_lost_start((node, log), (tp, epoch), &election, disks)?;
             }
             // The removal of the oldest files counts as a deletion. In a tiered log it leaves a gap instead.
             let mut deleted = Vec::new();

@@ -44,7 +44,7 @@ pub(super) fn lacks_proof(tp: TopicPartitionId, partition: &Partition, disks: &D
     let Some(shortest) = intact.iter().map(|log| log.end()).min() else { return true };
     let reaches_further = |log: &&Log| log.loss != Some(Loss::End) && log.files().end() > shortest;
     let lacks_start = |log: &&Log| {
-        log.loss.is_some() && intact.iter().any(|it| it.loss.is_none() && it.start() < log.start())
+        log.loss.is_some() && intact.iter().any(|it| it.loss.is_none() && it.start() < log.local_start())
     };
     let mut longer = logs(&partition.replicas);
     longer.retain(|log| log.end() > shortest);

@@ -61,7 +61,10 @@ impl Partition {
     /// Returns the report for the controller. `None` if the partition has a leader.
     pub fn report(&self) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
-        let Position { log_start: start, log_end: end, .. } = self.position();
+        let Position { log_start, log_end: end, .. } = self.position();
+        // A tiered log keeps its log start, but the bucket may lack the records of the lost segments.
+        let start =
+            if matches!(self.loss(), Some(Loss::Start { .. })) { self.local_start } else { log_start };
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
@@ -190,6 +193,12 @@ mod tests {
         assert_eq!((report.end, report.epochs), (0, Vec::new()));
         assert_eq!(report.loss, Some(Loss::Closed { end: 30, missing: 0 }));
         assert_eq!(partition.high_watermark(), 15);
+    }
+
+    #[test]
+    fn reports_its_local_start_when_tiered_segments_are_lost() {
+        let start = |loss| broken(loss).with_remote_start(Some(0)).report().map(|report| report.start);
+        assert_eq!([Loss::Start { former_start: 5 }, Loss::End].map(start), [Some(10), Some(0)]);
     }
 
     #[test]

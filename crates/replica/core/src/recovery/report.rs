@@ -16,7 +16,7 @@ const VERSION: u8 = 2;
 pub struct LogReport {
     /// Leader epoch in which the partition has no leader. The log does not change during this epoch.
     pub leader_epoch: LeaderEpoch,
-    /// First offset of the log.
+    /// First offset of the log. If a tiered log has lost its oldest segments, it is the first local offset.
     pub start: Offset,
     /// The log has all records from `start` up to this offset.
     pub end: Offset,
