@@ -155,7 +155,10 @@ impl Transaction {
     }
 
     /// Adds partitions. The first ones begin the transaction. Returns `None` if the transaction has them
-    /// already.
+    /// already, and the epoch shows that the request is repeated.
+    ///
+    /// Before `transaction.version` 2, a replaced coordinator cannot tell a retry from the start of a later
+    /// transaction. So the unchanged state is written again, as in [`end`](Self::end).
     pub(crate) fn add(
         &self,
         producer: &Producer,
@@ -169,7 +172,7 @@ impl Transaction {
         self.check(producer)?;
         let is_ongoing = self.state == State::Ongoing;
         if is_ongoing && partitions.iter().all(|partition| self.partitions.contains(partition)) {
-            return Ok(None);
+            return Ok((!raises_epoch(client_version)).then(|| self.clone()));
         }
         let mut next = Self { client_version, ..self.change(State::Ongoing, wall_ms) };
         next.partitions.extend(partitions.iter().cloned());
