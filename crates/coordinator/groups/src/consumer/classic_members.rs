@@ -149,7 +149,11 @@ impl ConsumerGroup {
         if !can_go_on {
             return ErrorCode::NONE;
         }
-        self.start_rebalance_timer(turn, id);
+        // If the log refuses this heartbeat's records, the rebalance is undone and the member is never told
+        // to join. So the timeout begins only with the next heartbeat.
+        if turn.records.is_empty() {
+            self.start_rebalance_timer(turn, id);
+        }
         ErrorCode::REBALANCE_IN_PROGRESS
     }
 
