@@ -76,11 +76,13 @@ impl Disk {
         self.destroy(|log| if rng.permille(400) { log.lose_files(rng) } else { None })
     }
 
-    /// Replaces the disk with an empty one.
+    /// Replaces the disk with an empty one. That also destroys the old logs of unfinished refills.
     pub(crate) fn replace(&mut self) -> Destroyed {
         let quorum = self.quorum.successor();
         let replaced = self.logs.keys().chain(&self.replaced).copied().collect();
-        std::mem::replace(self, Self { quorum, replaced, ..Self::default() }).destroy(|_| Some(0))
+        let old = std::mem::replace(self, Self { quorum, replaced, ..Self::default() });
+        let end = |log: &Log| log.old_end.map_or(0, |it| it.end_offset).max(log.end());
+        old.logs.iter().map(|(tp, log)| (*tp, 0..end(log.files()))).collect()
     }
 
     /// Applies a fault to each log. The fault returns the first offset that it has destroyed.
@@ -112,5 +114,20 @@ impl Disk {
             log.checkpoint_recovery_point();
         }
         self.clean = Some(broker_epoch);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_replica_core::EpochEnd;
+
+    use super::*;
+
+    #[test]
+    fn loses_the_old_log_when_it_is_replaced_during_a_refill() {
+        let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+        let mut disk = Disk::default();
+        disk.logs.entry(tp).or_default().old_end = Some(EpochEnd { epoch: 1, end_offset: 9 });
+        assert_eq!(disk.replace(), [(tp, 0..9)]);
     }
 }
