@@ -7,7 +7,7 @@ use ottla_replica_core::Marker;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};
-use crate::log::{Batch, Log, Payload};
+use crate::log::{Batch, Entry, Log, Payload};
 
 type Record<'a> = (Offset, &'a Bytes, Option<&'a Bytes>);
 
@@ -39,6 +39,14 @@ impl Oracle {
         let what = format!("{tp:?}: node {node} has the values at {stored:?} instead of {written:?}");
         wrong("compaction-keeps-last-values", what)
     }
+}
+
+/// True if compaction has removed the whole batch of exactly this record from `log`.
+///
+/// A leader that was filled from such a log does not know the epochs whose batches are all gone. It tells a
+/// follower whose log ends in one of them to truncate (KIP-279). The follower then copies the later values.
+pub(super) fn has_removed(log: &Log, (offset, entry): (Offset, Entry)) -> bool {
+    log.batch_at(offset).is_some_and(|batch| batch.is_removed() && batch.entry(offset) == Some(entry))
 }
 
 /// Returns the [`last_values`] of the stored records. No compaction may change them.
@@ -79,4 +87,34 @@ fn last_values(batches: &[Batch], offsets: impl Fn(&Batch) -> Vec<Offset>) -> [V
     let last: BTreeMap<_, _> = committed.into_iter().map(|record| (record.1, record)).collect();
     let values = last.into_values().filter(|(_, _, value)| value.is_some());
     [values.map(|record| record.0).collect(), open.into_values().flatten().map(|record| record.0).collect()]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_types::{Millis, TopicId};
+
+    use super::*;
+    use crate::log::{Stored, unplaced};
+
+    const TP: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+    const RECORD: Entry = Entry { leader_epoch: 3, content: 7, index: 0 };
+
+    /// Returns a log that has [`RECORD`] at offset 0, in this form.
+    fn log(stored: Stored) -> Log {
+        let facts = unplaced((-1, -1, -1), 1, Millis(0));
+        let batch = Batch::new(facts, TP, RECORD.content, Arc::new(Payload::Values(vec![1])));
+        let mut log = Log::default();
+        log.append(Batch { leader_epoch: RECORD.leader_epoch, stored, ..batch });
+        log
+    }
+
+    #[test]
+    fn excuses_only_the_record_that_compaction_has_removed() {
+        assert!(has_removed(&log(Stored::Removed), (0, RECORD)));
+        assert!(!has_removed(&log(Stored::Whole), (0, RECORD)));
+        assert!(!has_removed(&log(Stored::Removed), (0, Entry { content: 8, ..RECORD })));
+        assert!(!has_removed(&log(Stored::Removed), (1, RECORD)));
+    }
 }

@@ -185,7 +185,10 @@ impl Oracle {
                 let is_eligible =
                     self.image.partition_by_id(tp.topic, tp.partition).is_none_or(|it| it.is_eligible(node));
                 let mut needed = removed.clone();
-                needed.retain(|record| is_eligible || !history.is_fetched_in(*epoch, *record));
+                let leader = history.leaders.get(epoch).and_then(|leader| disks.log(*leader, *tp));
+                let is_compacted = |record| leader.is_some_and(|log| compaction::has_removed(log, record));
+                let may_drop = |record| history.is_fetched_in(*epoch, record) || is_compacted(record);
+                needed.retain(|record| is_eligible || !may_drop(*record));
                 history.truncated(node, *tp, *epoch, &needed)
             }
             Note::Copied { tp, base_offset, leader_epoch } => {
