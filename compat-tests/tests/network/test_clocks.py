@@ -105,21 +105,26 @@ def test_takes_the_step_when_all_clocks_take_it(new_cluster, layout):
 
 
 @pytest.mark.long
-def test_corrects_the_only_controller_when_it_starts_wrong(new_cluster):
-    """The controller cannot ask the brokers, so they send their clocks."""
-    cluster = new_cluster("1+2", hosts="ipv4")
+def test_keeps_records_when_the_only_controller_starts_wrong(new_cluster):
+    cluster = new_cluster("1+2", hosts="ipv4", overrides=dict(QUICK))
     cluster.network.set_clock(1, MONTH)
-    controller = cluster.start().nodes[1]
+    writes.create(cluster.start(), FRESH, [[2, 3]], {"message.timestamp.type": "LogAppendTime"})
+    writes.create(cluster, STALE, [[2, 3]])
+    assert stamp_error(cluster) == 0
+    until_retention_ran(cluster, cluster.nodes[2])
+    assert first_offset(cluster.nodes[2], FRESH) == 0
 
-    def has_true_time() -> bool:
-        topics = [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]
-        with Connection(cluster.brokers[0]) as connection:
-            answer = connection.ask("DescribeQuorum", 1, {"Topics": topics})
-        (voter,) = answer["Topics"][0]["Partitions"][0]["CurrentVoters"]
-        return abs(voter["LastCaughtUpTimestamp"] / 1000 - time.time()) < DAY
 
-    until("the true time", has_true_time)
-    until("the skews", lambda: [skew(node) for node in (controller, *cluster.brokers)] == [30, 0, 0])
+@pytest.mark.long
+def test_stamps_the_new_time_when_it_wakes_without_peers(new_cluster):
+    cluster = started(new_cluster, "1+1")
+    controller, broker = cluster.nodes.values()
+    controller.kill()
+    cluster.network.set_clock(broker.number, MONTH)
+    until("the new time", lambda: stamp_error(cluster) == 30)
+    until_retention_ran(cluster, broker)
+    assert first_offset(broker, FRESH) == 0
+    assert WARNING not in broker.log
 
 
 @pytest.mark.long

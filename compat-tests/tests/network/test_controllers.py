@@ -10,6 +10,7 @@ from harness.clients import rdkafka, writes
 from harness.disks.machines import CAUGHT_UP
 from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
+from harness.nodes.sidecar import Sidecar
 from harness.waiting import until
 from harness.wire.connection import Connection
 
@@ -158,6 +159,23 @@ def test_fences_no_broker_when_a_new_rule_resets_it(new_cluster, layout):
     assert not any("is gone" in node.log for node in cluster.controllers)
 
 
+@pytest.mark.parametrize("layout", ["1+2", pytest.param("3", marks=pytest.mark.long)])
+def test_fences_no_broker_when_its_proxy_restarts(new_cluster, layout):
+    """With combined roles, the proxy is that of the active controller, so its successor must know of it."""
+    cluster = new_cluster(layout, hosts="ipv4", overrides=ENDLESS_SESSIONS)
+    sidecars = {node.number: Sidecar(cluster.network, node.number) for node in cluster.brokers}
+    before = current_partitions(with_topic(cluster))
+    restarted = sidecars.get(active(cluster).number, sidecars[2])
+    restarted.stop()
+    time.sleep(2)
+    restarted.start()
+    assert current_partitions(cluster) == before
+    assert not any("is gone" in node.log for node in cluster.controllers)
+    assert "connects through a proxy" in active(cluster).log
+    for sidecar in sidecars.values():
+        sidecar.stop()
+
+
 @pytest.mark.long
 def test_fences_a_killed_broker_when_its_port_has_tls(new_cluster):
     cluster = new_cluster("1+1", hosts="ipv4", secure=True, overrides=ENDLESS_SESSIONS).start()
@@ -299,6 +317,18 @@ def test_keeps_leader_when_it_cannot_connect_to_the_voters(new_cluster, fault, o
     cluster.network.heal()
     until("the end of its warnings", lambda: leader.log.count("Reached controller") == 2)
     assert current_partitions(cluster) == partitions
+    assert quorum(cluster).epoch == before.epoch
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["static", "dynamic"])
+def test_voter_starts_when_the_leader_cannot_connect_to_it(new_cluster, kind):
+    cluster = with_topic(new_cluster("3", hosts="ipv4", quorum=kind))
+    before, voter = quorum(cluster), standbys(cluster)[0]
+    cluster.network.reject(before.leader, voter.number, voter.controller_port)
+    voter.terminate()
+    voter.start()
+    view.until_whole(cluster, TOPIC, 3)
     assert quorum(cluster).epoch == before.epoch
 
 

@@ -12,6 +12,7 @@ from harness.clients import writes
 from harness.nodes import certificates, sasl, view
 from harness.nodes.cluster import Cluster, Node
 from harness.nodes.identity import CLIENT, PACKAGE, Provider
+from harness.nodes.sidecar import Sidecar
 from harness.waiting import until
 from harness.wire import raw, requests
 from harness.wire.connection import Connection
@@ -62,6 +63,23 @@ def test_hands_over_once_when_large_packets_are_lost(new_cluster):
 
 @hosts
 @pytest.mark.long
+def test_steps_aside_when_it_misses_its_own_hand_over(new_cluster):
+    """The new leaders of so many partitions do not fit into a small packet."""
+    cluster = start(new_cluster, {})
+    victim = cluster.nodes[2]
+    writes.create(cluster, "wide", [[2, 3, 4]] * 40)
+    cluster.network.drop_large(2)
+    assert not accepts(victim, 5000)
+    until("another leader", lambda: any(writes.accepts(cluster.nodes[other], "t", 0) for other in (3, 4)))
+    until("a refusal", lambda: not writes.accepts(victim, "t", 0, acks=1))
+    assert "steps aside" not in victim.log, "it has acknowledged records for a whole session timeout"
+    until("the broker to step aside", lambda: "the new metadata does not arrive" in victim.log)
+    cluster.network.heal()
+    until("its return", lambda: "serves clients again" in victim.log)
+
+
+@hosts
+@pytest.mark.long
 def test_keeps_the_leader_when_links_are_only_slow(new_cluster):
     cluster = start(new_cluster, {})
     for follower in (3, 4):
@@ -70,6 +88,20 @@ def test_keeps_the_leader_when_links_are_only_slow(new_cluster):
     assert accepts(cluster.nodes[2], 550_000, 60_000)
     assert "cannot reach broker" not in cluster.nodes[1].log
     assert state(cluster).epoch == 0
+
+
+@hosts
+@pytest.mark.long
+def test_keeps_the_leader_when_new_connections_are_slow(new_cluster):
+    """Each connection to a broker passes two overloaded proxies, and takes two thirds of a session timeout."""
+    cluster = new_cluster("1+3", hosts="ipv4", overrides={"min.insync.replicas": "2"})
+    sidecars = [Sidecar(cluster.network, node.number, (node.port, 3)) for node in cluster.brokers]
+    writes.create(cluster.start(), "t", [[2, 3, 4]])
+    until("a write", lambda: writes.working_leader(cluster, "t", 0))
+    time.sleep(12)
+    assert state(cluster).epoch == 0
+    for sidecar in sidecars:
+        sidecar.stop()
 
 
 @hosts

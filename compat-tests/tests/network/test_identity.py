@@ -134,6 +134,13 @@ def test_resets_an_idle_connection_when_it_was_never_used(new_broker):
             unused.recv(1)
 
 
+def test_resets_a_connection_when_its_address_has_too_many(new_broker):
+    broker = new_broker({"max.connections.per.ip.overrides": "127.0.0.7:0"}).start()
+    with pytest.raises(ConnectionResetError):
+        with socket.create_connection((broker.host, broker.port), settings.PATIENCE, ("127.0.0.7", 0)) as refused:
+            refused.recv(1)
+
+
 @pytest.mark.long
 @with_hosts
 def test_fences_no_broker_when_it_ends_the_idle_connection(new_cluster):

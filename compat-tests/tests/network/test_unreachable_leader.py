@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from harness.clients import writes
+from harness.clients import rdkafka, writes
 from harness.nodes import view
 from harness.nodes.cluster import Cluster
 from harness.waiting import until
@@ -55,6 +55,19 @@ def test_hands_over_when_no_follower_reaches_the_leader(new_cluster, fault):
     cluster.network.heal()
     until("the preferred leader", lambda: elect_preferred(cluster) == 0)
     until("its writes", lambda: writes.accepts(victim, "t", 0))
+
+
+def test_keeps_the_leader_of_records_that_no_follower_has(new_cluster):
+    cluster = start(new_cluster, "1+3")
+    victim, *others = cluster.brokers
+    writes.create(cluster, "quick", [[2, 3, 4]])
+    for other in others:
+        cluster.network.drop(other.number, victim.number, victim.port)
+    assert writes.accepts(victim, "quick", 0, acks=1)
+    until("another leader for acks=all", lambda: any(writes.accepts(other, "t", 0) for other in others))
+    cluster.network.heal()
+    until("the record", lambda: rdkafka.read_all(cluster.bootstrap, "quick"))
+    assert state(cluster, "quick").epoch == 0
 
 
 def test_drops_the_follower_when_one_link_is_cut(new_cluster):

@@ -36,6 +36,7 @@ pub struct ClientFacts {
     /// Monotonic time in milliseconds until which the connection stays open, even if it is idle.
     open_until: AtomicI64,
     has_verified_node: AtomicBool,
+    is_proxied: AtomicBool,
     /// True if a batch was refused for lack of memory, and the broker does not remember which one.
     pub(crate) has_unknown_refusals: AtomicBool,
 }
@@ -54,6 +55,7 @@ impl ClientFacts {
             paused_until: AtomicI64::new(0),
             open_until: AtomicI64::new(0),
             has_verified_node: AtomicBool::new(false),
+            is_proxied: AtomicBool::new(false),
             has_unknown_refusals: AtomicBool::new(false),
         })
     }
@@ -77,6 +79,16 @@ impl ClientFacts {
     /// True if the client is known to have reached the node that it expects.
     pub(crate) fn has_verified_node(&self) -> bool {
         self.has_verified_node.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the client has named another port for its end of the connection than this node sees.
+    pub(crate) fn set_proxied(&self) {
+        self.is_proxied.store(true, Ordering::Relaxed);
+    }
+
+    /// True if the client claims to be a node behind a proxy. Believe that only in an authorized request.
+    pub(crate) fn is_proxied(&self) -> bool {
+        self.is_proxied.load(Ordering::Relaxed)
     }
 
     /// Lets the connection's next request wait until this time.

@@ -80,7 +80,8 @@ fn private_lines() -> Vec<Line<ControllerServices>> {
         line(|s| ottla_alter_mirror::OttlaAlterMirror::new(s.quorum.clone())),
         line(|s| {
             let sender = s.raft_sender.clone();
-            ottla_raft::OttlaRaft::new(s.quorum.clone(), sender, s.cluster_id.clone(), s.node_id)
+            let connections = s.broker_connections.clone();
+            ottla_raft::OttlaRaft::new(s.quorum.clone(), sender, connections, s.cluster_id.clone(), s.node_id)
         }),
     ]
 }

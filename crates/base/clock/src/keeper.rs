@@ -127,6 +127,14 @@ impl Keeper {
 
     /// Without a majority, keeps the confirmed time of this node or of another, and otherwise deletes less.
     fn doubt(&mut self, own: Origin, round: &Round) {
+        if round.readings.is_empty()
+            && let Some(confirmed) = self.confirmed.take_if(|it| own > *it && !own.agrees(*it))
+        {
+            // The machine has probably slept. Records with the old time would expire too early, so only
+            // deletions keep that time.
+            self.limit = Some(self.limit.map_or(confirmed, |limit| limit.min(confirmed)));
+            return;
+        }
         let of_others = round.readings.iter().filter_map(|reading| reading.confirmed).min();
         self.confirmed = self.confirmed.or(of_others);
         self.limit = match self.confirmed {

@@ -51,7 +51,7 @@ impl Reading {
 /// The place of a node in its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Company {
-    /// The node is the whole cluster.
+    /// The node is the whole cluster, or its only controller, which has no login for brokers.
     Alone,
     /// The node is the active controller, or reaches another node. So its disks may be filling.
     Working,

@@ -2,6 +2,7 @@
 //!
 //! Each heartbeat names the brokers that its sender cannot reach. The controller then elects another in-sync
 //! replica, or removes the followers that are cut off. Both changes are as safe as those for a fenced broker.
+//! As in Kafka, a leader stays if it has records with `acks=1` that its followers lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +25,9 @@ pub(crate) struct Reach {
     /// The leaders that an in-sync follower cannot reach, as of this metadata offset. One report can name
     /// hundreds of brokers, and their heartbeats must not each scan all partitions.
     cut_leaders: Option<(Offset, BTreeSet<NodeId>)>,
-    /// The brokers that have handed over, each with the time until which it stays out of in-sync sets.
-    deposed: BTreeMap<NodeId, Millis>,
+    /// The brokers that have handed over, each with the time until which it stays out of in-sync sets, and the
+    /// offset of the last record of the hand-over.
+    deposed: BTreeMap<NodeId, (Millis, Offset)>,
 }
 
 /// A change that lets a partition take writes again.
@@ -70,6 +72,10 @@ impl Reach {
         from != to && self.reports.get(&from).is_some_and(|unreachable| unreachable.contains(&to))
     }
 
+    fn is_deposed(&self, id: NodeId, now: Millis) -> bool {
+        self.deposed.get(&id).is_some_and(|(until, _)| now < *until)
+    }
+
     /// Returns the number of active `replicas` that cannot reach the broker `to`.
     pub(crate) fn cuts(&self, state: &State, replicas: &[NodeId], to: NodeId) -> usize {
         replicas.iter().filter(|from| self.is_cut(**from, to) && state.is_active(**from)).count()
@@ -108,20 +114,20 @@ impl DecisionBuilder<'_, '_> {
     ) {
         let id = request.broker_id.0;
         let report = request.unknown_tagged_fields.get(&STANDING_TAG).and_then(|it| ReachReport::decode(it));
-        let Some(ReachReport { unreachable, keeps_followers }) = report else {
-            return self.soft.reach.forget(id);
-        };
-        self.soft.reach.report(id, unreachable);
+        let Some(report) = report else { return self.soft.reach.forget(id) };
+        self.soft.reach.report(id, report.unreachable.clone());
         // The image does not show the other changes of this decision yet.
-        if is_steady
+        let is_unreachable = is_steady
             && self.facts.is_empty()
-            && self.soft.reach.is_cut_leader(id, &self.state.image, self.state.next_offset())
-        {
-            self.mend_partitions_of(id, keeps_followers);
+            && self.soft.reach.is_cut_leader(id, &self.state.image, self.state.next_offset());
+        if is_unreachable {
+            self.mend_partitions_of(id, &report);
         }
         let grant = SessionGrant {
             timeout_ms: self.state.settings.broker_session_timeout_ms.try_into().unwrap_or(i32::MAX),
             metadata_offset: self.next_fact_offset() - 1,
+            is_unreachable,
+            hand_over_offset: self.soft.reach.deposed.get(&id).map_or(-1, |(_, offset)| *offset),
         };
         response.unknown_tagged_fields.insert(STANDING_TAG, grant.encode());
     }
@@ -135,10 +141,8 @@ impl DecisionBuilder<'_, '_> {
         wanted: Vec<NodeId>,
     ) -> Result<Vec<NodeId>, ErrorCode> {
         let reach = &self.soft.reach;
-        let is_deposed = |node: &NodeId| {
-            reach.is_cut(partition.leader, *node)
-                && reach.deposed.get(node).is_some_and(|until| self.ctx.now < *until)
-        };
+        let is_deposed =
+            |node: &NodeId| reach.is_cut(partition.leader, *node) && reach.is_deposed(*node, self.ctx.now);
         let Some(deposed) = wanted.iter().copied().find(is_deposed) else { return Ok(wanted) };
         // The leader must not be left with the only copy.
         let enough = self.rules(topic).min_isr.min(partition.replicas.len()).max(2);
@@ -149,11 +153,13 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    fn mend_partitions_of(&mut self, leader: NodeId, keeps_followers: bool) {
+    fn mend_partitions_of(&mut self, leader: NodeId, report: &ReachReport) {
         let state = self.state;
         let is_led = |partition: &Partition| partition.leader == leader;
         for topic in topics_with(&state.image, &is_led) {
             let min_isr = self.rules(topic).min_isr;
+            let may_hand_over =
+                report.unreplicated.as_ref().is_some_and(|topics| !topics.contains(&topic.id));
             for (index, partition) in topic.iter().filter(|(_, partition)| is_led(partition)) {
                 if self.facts.len() >= MAX_CHANGES_PER_DECISION {
                     return;
@@ -164,20 +170,21 @@ impl DecisionBuilder<'_, '_> {
                 let min_isr = min_isr.min(partition.replicas.len());
                 match self.soft.reach.remedy(leader, &partition.isr, &live, min_isr) {
                     // The old leader may not reach the new one.
-                    Some(Remedy::HandOver(to)) => {
-                        let until = self.ctx.now.plus(state.settings.broker_session_timeout_ms);
-                        self.soft.reach.deposed.insert(leader, until);
+                    Some(Remedy::HandOver(to)) if may_hand_over => {
                         self.change_where(
                             topic,
                             index,
                             |node| node == to,
                             |it| it.isr.retain(|node| *node != leader),
                         );
+                        let until = self.ctx.now.plus(state.settings.broker_session_timeout_ms);
+                        let offset = self.next_fact_offset() - 1;
+                        self.soft.reach.deposed.insert(leader, (until, offset));
                     }
-                    Some(Remedy::Shrink(kept)) if !keeps_followers => {
+                    Some(Remedy::Shrink(kept)) if !report.keeps_followers => {
                         self.change(topic, index, |change| change.isr = kept);
                     }
-                    Some(Remedy::Shrink(_)) | None => {}
+                    _ => {}
                 }
             }
         }

@@ -6,17 +6,16 @@ mod answer;
 mod notices;
 mod witnesses;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use ottla_clock::{Company, NodeClock, Origin, Reading, Round};
+use ottla_clock::{Company, NodeClock, Origin, Round};
 use ottla_config::BrokerConfig;
 use ottla_metadata::ImageCell;
 use ottla_net::peer::{Connections, PeerId, PeerOptions};
 use ottla_report::Build;
 use ottla_service::Task;
-use ottla_types::{Backoff, Clock as _, Millis, NodeId};
-use parking_lot::Mutex;
+use ottla_types::{Backoff, Clock as _, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::controller::ActiveController;
@@ -56,22 +55,17 @@ pub struct NetworkWatch {
     parts: NetworkParts,
     brokers: Connections<NodeId>,
     controllers: Connections<NodeId>,
-    /// Clocks that brokers have sent, with the monotonic times of their arrival.
-    sent_clocks: Mutex<BTreeMap<NodeId, (Origin, Millis)>>,
 }
 
 /// The facts that a round began with. If they change, the next round is due.
 struct Basis {
     machine: Origin,
     witnesses: Vec<PeerId>,
-    sent_clocks: Vec<Reading>,
 }
 
 impl Basis {
     fn is_like(&self, other: &Self) -> bool {
-        self.machine.agrees(other.machine)
-            && self.witnesses == other.witnesses
-            && self.sent_clocks == other.sent_clocks
+        self.machine.agrees(other.machine) && self.witnesses == other.witnesses
     }
 }
 
@@ -92,7 +86,7 @@ impl NetworkWatch {
         };
         let brokers = connections(&parts.brokers);
         let controllers = connections(&parts.controllers);
-        Arc::new(Self { parts, brokers, controllers, sent_clocks: Mutex::default() })
+        Arc::new(Self { parts, brokers, controllers })
     }
 
     /// Starts the rounds.
@@ -120,7 +114,7 @@ impl NetworkWatch {
 
     fn basis(&self, controller: &ActiveController) -> Basis {
         let witnesses = self.witnesses(controller).iter().map(|witness| witness.id).collect();
-        Basis { machine: self.parts.clock.machine(), witnesses, sent_clocks: self.sent_clocks() }
+        Basis { machine: self.parts.clock.machine(), witnesses }
     }
 
     /// Waits until the round after `last` is due.
@@ -153,7 +147,7 @@ impl NetworkWatch {
         let clock = &self.parts.clock;
         let witnesses = self.witnesses(controller);
         let company = self.company(controller);
-        let mut round = Round { company, readings: self.sent_clocks(), silent: witnesses.len() };
+        let mut round = Round { company, readings: Vec::new(), silent: witnesses.len() };
         let deadline = Instant::now() + ROUND_TIMEOUT;
         let mut asked: FuturesUnordered<_> = witnesses.iter().map(|witness| self.ask_time(witness)).collect();
         while let Ok(Some(told)) = timeout_at(deadline, asked.next()).await {

@@ -4,11 +4,22 @@
 //! closed the controller's idle connection in order, and its port refuses a new one. A firewall can cause the
 //! first and the last sign, but it resets connections. Without all signs, the broker's session decides.
 //!
+//! A proxy that restarts causes all three signs for a broker that still runs. So the sessions alone decide once
+//! a node has connected through a proxy, and for Kafka's brokers, which do not tell that.
+//!
 //! A new active controller checks all brokers, because some may have died together with its predecessor.
 
 mod ports;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use ottla_config::BrokerConfig;
 use ottla_controller_core::{Command, Controller, Evidence};
@@ -37,6 +48,9 @@ pub trait BrokerConnections: Send + Sync + 'static {
 
     /// True if the connection of the broker's last heartbeat is open.
     fn is_connected(&self, broker: NodeId) -> bool;
+
+    /// Records that a node has connected through a proxy, which has this address.
+    fn proxied(&self, _proxy: IpAddr) {}
 }
 
 /// Ignores heartbeats.
@@ -59,6 +73,8 @@ pub struct Presence {
     ports: Arc<ReachedPorts>,
     /// Connections of the last heartbeats, with the broker epochs.
     connections: Mutex<PeerConnections<i64>>,
+    /// True once a node has connected through a proxy.
+    has_proxy: AtomicBool,
 }
 
 /// A broker's process that may have ended.
@@ -84,7 +100,9 @@ impl Presence {
         let node_id = config.node_id;
         let ports = Arc::new(ReachedPorts::new(config.listeners.inter_broker.clone(), peers));
         Task::start("broker-ports", ports.clone().follow(image.clone(), node_id)).detach();
-        let presence = Arc::new(Self { node_id, quorum, image, clock, ports, connections: Mutex::default() });
+        let connections = Mutex::default();
+        let has_proxy = AtomicBool::new(false);
+        let presence = Arc::new(Self { node_id, quorum, image, clock, ports, connections, has_proxy });
         Task::start("broker-presence", presence.clone().check_all_in_new_terms()).detach();
         presence
     }
@@ -165,12 +183,14 @@ impl Presence {
         }
     }
 
-    /// False if the broker is connected again, fenced or replaced, or if this controller's term is over.
+    /// False if the broker is connected again, fenced or replaced, if this controller's term is over, or if
+    /// the signs prove nothing.
     fn is_in_doubt(&self, suspect: Suspect) -> bool {
         let status = self.quorum.status().borrow().clone();
         let image = self.image.load();
         status.is_active
             && status.epoch == suspect.term
+            && !self.has_proxy.load(Ordering::Acquire)
             && !self.is_connected(suspect.id)
             && image.broker(suspect.id).is_some_and(|known| known.epoch == suspect.epoch && known.is_active())
     }
@@ -186,5 +206,14 @@ impl BrokerConnections for Presence {
 
     fn is_connected(&self, broker: NodeId) -> bool {
         self.connections.lock().get(broker).is_some()
+    }
+
+    fn proxied(&self, proxy: IpAddr) {
+        if !self.has_proxy.swap(true, Ordering::AcqRel) {
+            info!(
+                "A node connects through a proxy at {proxy}. This controller cannot tell a restart of the proxy \
+                 from the end of a broker, so it fences a killed broker only after broker.session.timeout.ms"
+            );
+        }
     }
 }

@@ -285,11 +285,11 @@ impl Registration {
         // The field is sent even without reports, so that the controller knows that it can wait for them.
         request.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&replicas.log_reports()));
         let standing = replicas.standing();
-        request.unknown_tagged_fields.insert(STANDING_TAG, standing.rules.lock().report().encode());
+        request.unknown_tagged_fields.insert(STANDING_TAG, standing.report().encode());
         let sent = standing.now();
         let answer = controller.send(request).await;
         if let Ok(answer) = &answer {
-            standing.rules.lock().heartbeat_answered(sent, standing.now(), answer);
+            standing.heartbeat_answered(sent, answer);
         }
         match answer {
             Ok(answer) => match ErrorCode(answer.error_code) {

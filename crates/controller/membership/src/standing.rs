@@ -144,7 +144,7 @@ impl Driver {
     fn publish(&mut self) {
         let standing = self.parts.replicas.standing();
         let report = standing.rules.lock().report();
-        if report.unreachable != self.report.unreachable {
+        if report != self.report {
             self.report = report;
             standing.report_changed.notify_one();
         }

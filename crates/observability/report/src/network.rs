@@ -16,8 +16,6 @@ pub struct NodeView {
     pub machine_ms: i64,
     /// The time that the node keeps, if it was ever confirmed.
     pub confirmed_ms: Option<i64>,
-    /// The node's monotonic clock. Only a controller that needs the clocks of brokers tells it.
-    pub monotonic_ms: Option<i64>,
     /// Time by which the machine is ahead of the other nodes. Negative if it is behind.
     pub skew_ms: i64,
     /// True if that time exceeds the tolerance.

@@ -207,6 +207,7 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
                 if let Some(delay) = admission.arrivals.refusal(admission.now(), &bound.name, ip) {
                     debug!("Connection from {peer} will be closed: its address connects too often");
                     drop(room);
+                    reset_at_close(&stream);
                     let held = refused.clone().try_acquire_owned();
                     // Without a free place, the connection is closed at once.
                     if let Ok(place) = held {
@@ -219,9 +220,10 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
                 }
                 match admission.admit(ip, room) {
                     Some(admitted) => start(stream, peer, &bound, shared.clone(), admitted),
-                    None => debug!(
-                        "Connection from {peer} closed: too many from its address (max.connections.per.ip)"
-                    ),
+                    None => {
+                        debug!("Connection from {peer} closed: its address has max.connections.per.ip");
+                        reset_at_close(&stream);
+                    }
                 }
             }
             Err(e) => {
@@ -231,6 +233,12 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
             }
         }
     }
+}
+
+/// Lets a refused connection end with a reset. A controller would take an orderly close for a sign that this
+/// process has ended (ADR 0047).
+fn reset_at_close(stream: &TcpStream) {
+    let _ = sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
 fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerState>, admitted: Admitted) {

@@ -41,6 +41,7 @@ pub use login::{Credentials, Login};
 pub use network::{Network, PeerId, PeerState};
 pub use outage::Outage;
 pub use security::PeerSecurity;
+pub use versions::SOURCE_PORT_TAG;
 
 use crate::BufferPool;
 use connect::Attempts;

@@ -12,7 +12,7 @@ mod fields;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::messages::BrokerHeartbeatResponse;
 use ottla_metadata::Image;
@@ -55,6 +55,9 @@ pub enum Aside {
     /// The broker was unregistered, or another process has its id.
     #[error("the controller no longer knows this process")]
     Replaced,
+    /// The broker has handed partitions over, and does not get the metadata that names them.
+    #[error("other brokers have taken over its partitions, and the new metadata does not arrive")]
+    Outdated,
     /// The brokers that do not answer are at least half of all that may run.
     #[error("it cannot reach {silent} of the {all} brokers")]
     Minority {
@@ -78,8 +81,12 @@ pub struct Standing {
     settings: StandingSettings,
     /// Time at which the last accepted heartbeat was sent. `None` before the first one.
     renewed: Option<Millis>,
-    /// Metadata offset that the image must reach, before a session that had ended counts again.
+    /// Metadata offset that the image must reach after a timeout or a hand-over, before the session counts.
     needed_offset: Offset,
+    /// Metadata offset that has the last hand-over of this broker's partitions.
+    hand_over_offset: Offset,
+    /// See [`SessionGrant::is_unreachable`].
+    is_unreachable: bool,
     /// Age of the session's last renewal, without the pauses of this process.
     unconfirmed_ms: i64,
     last_tick: Millis,
@@ -102,6 +109,8 @@ impl Standing {
             settings,
             renewed: None,
             needed_offset: -1,
+            hand_over_offset: -1,
+            is_unreachable: false,
             unconfirmed_ms: 0,
             last_tick: now,
             watched: BTreeMap::new(),
@@ -132,6 +141,9 @@ impl Standing {
             if !self.is_renewed(now) {
                 self.needed_offset = grant.metadata_offset;
             }
+            self.hand_over_offset = self.hand_over_offset.max(grant.hand_over_offset);
+            self.needed_offset = self.needed_offset.max(grant.hand_over_offset);
+            self.is_unreachable = grant.is_unreachable;
             self.settings.session_ms = grant.timeout_ms.into();
         }
         self.renewed = Some(sent);
@@ -145,6 +157,12 @@ impl Standing {
     /// also have the changes that this broker has missed.
     pub fn has_session(&self, now: Millis, offset: Offset) -> bool {
         self.is_renewed(now) && offset >= self.needed_offset
+    }
+
+    /// Returns the metadata offset of this broker's last hand-over, or -1. With an older image, the broker does
+    /// not know which partitions it still leads.
+    pub fn hand_over_offset(&self) -> Offset {
+        self.hand_over_offset
     }
 
     /// True if heartbeats have failed for so long that probes must ask whether this broker is fenced.
@@ -203,6 +221,8 @@ impl Standing {
         }
         if !self.is_in_doubt() {
             self.proof = None;
+        } else if offset < self.hand_over_offset {
+            self.proof.get_or_insert(Aside::Outdated);
         }
         if had_lapsed && !self.has_lapsed() {
             // A broker that was cut off itself must not blame the others for that time.
@@ -282,7 +302,8 @@ impl Standing {
         self.proof.or(may_be_replaced.then_some(Aside::Minority { silent, all }))
     }
 
-    /// Returns the report for the next heartbeat.
+    /// Returns the report for the next heartbeat. If it has a list of unreplicated topics, the caller must
+    /// fill that list.
     pub fn report(&self) -> ReachReport {
         let StandingSettings { session_ms, explicit_lag_ms, .. } = self.settings;
         // The report should come before the leader removes its followers for their lag.
@@ -292,6 +313,7 @@ impl Standing {
         ReachReport {
             unreachable: self.watched.values().filter(is_reported).map(|one| one.broker.id).collect(),
             keeps_followers: explicit_lag_ms.is_some(),
+            unreplicated: self.is_unreachable.then(BTreeSet::new),
         }
     }
 }

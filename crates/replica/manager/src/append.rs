@@ -1,6 +1,6 @@
 //! Appends of clients and coordinators: validate, lock the partition, decide, write once, publish.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig, mirror::TopicMirror};
@@ -293,6 +293,9 @@ impl Replica {
             // A duplicate may be the retry of a batch whose sync has failed.
             let synced = self.sync_if_due(owned, &settings, new_records, now);
             let end = facts.last_offset + 1;
+            if options.acks != -1 {
+                self.unconfirmed_end.store(owned.partition.log_end(), Ordering::Relaxed);
+            }
             let appended = Appended {
                 base_offset: facts.base_offset,
                 last_offset: facts.last_offset,

@@ -358,6 +358,10 @@ impl ReplicaManager {
         options: &AppendOptions<'_>,
         inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Appended, ProduceRefusal> {
+        // A batch with acks=all is safe, because a replaced leader cannot commit it.
+        if options.acks == 1 && self.parts.standing.awaits_hand_over() {
+            return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
         let result = replica.append(records, options, client, inspector);
         // A postponed batch is counted at its next attempt.
         if !result.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED) {

@@ -6,7 +6,7 @@ mod waiting;
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicU8, Ordering},
+    atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering},
 };
 
 use arc_swap::{ArcSwap, Guard};
@@ -110,6 +110,8 @@ pub struct Replica {
     /// True if a damaged batch may be a marker that the producers lack. Reads with `read_committed` fail
     /// meanwhile.
     pub(crate) may_lack_aborts: AtomicBool,
+    /// The end of the last batch whose producer has not waited for the followers.
+    pub(crate) unconfirmed_end: AtomicI64,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
     /// True while the agenda holds a sync of this replica.
@@ -146,6 +148,7 @@ impl Replica {
             removed: AtomicBool::new(false),
             withdrawals: AtomicU8::new(0),
             may_lack_aborts,
+            unconfirmed_end: AtomicI64::new(0),
             high_watermark_changed: AtomicBool::new(false),
             sync_planned: AtomicBool::new(false),
             turn: Mutex::new(()),

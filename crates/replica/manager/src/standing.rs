@@ -2,10 +2,11 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
-use ottla_replica_core::standing::{Standing, StandingSettings};
+use ottla_codec::messages::BrokerHeartbeatResponse;
+use ottla_replica_core::standing::{ReachReport, Standing, StandingSettings};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,6 +21,8 @@ pub struct SharedStanding {
     pub report_changed: Notify,
     /// A copy of the rules' decision, so that requests take no lock.
     is_aside: AtomicBool,
+    /// A copy of [`Standing::hand_over_offset`].
+    hand_over_offset: AtomicI64,
     registry: Arc<Registry>,
 }
 
@@ -38,12 +41,41 @@ impl SharedStanding {
             tick_ms: Self::TICK_MS,
         };
         let rules = Mutex::new(Standing::new(settings, registry.clock.ticks()));
-        Self { rules, report_changed: Notify::new(), is_aside: AtomicBool::new(false), registry }
+        let is_aside = AtomicBool::new(false);
+        let hand_over_offset = AtomicI64::new(-1);
+        Self { rules, report_changed: Notify::new(), is_aside, hand_over_offset, registry }
     }
 
     /// Returns the monotonic time for the rules.
     pub fn now(&self) -> Millis {
         self.registry.clock.ticks()
+    }
+
+    /// Returns the report for the next heartbeat.
+    pub fn report(&self) -> ReachReport {
+        let mut report = self.rules.lock().report();
+        if let Some(topics) = &mut report.unreplicated {
+            self.registry.each(|replica| {
+                let view = replica.view();
+                if view.is_leader && replica.unconfirmed_end.load(Ordering::Relaxed) > view.high_watermark {
+                    topics.insert(replica.topic_id);
+                }
+            });
+        }
+        report
+    }
+
+    /// Takes the response to a heartbeat that was sent at `sent`.
+    pub fn heartbeat_answered(&self, sent: Millis, answer: &BrokerHeartbeatResponse) {
+        let mut rules = self.rules.lock();
+        rules.heartbeat_answered(sent, self.now(), answer);
+        self.hand_over_offset.store(rules.hand_over_offset(), Ordering::Release);
+    }
+
+    /// True if other brokers have taken partitions over, and the image does not show which ones yet.
+    pub(crate) fn awaits_hand_over(&self) -> bool {
+        let offset = self.hand_over_offset.load(Ordering::Acquire);
+        offset >= 0 && self.registry.image().position.offset < offset
     }
 
     /// Publishes whether this broker steps aside. Returns the previous value.

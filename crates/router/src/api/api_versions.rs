@@ -17,6 +17,7 @@ use ottla_codec::{
     },
 };
 use ottla_metadata::{BrokerRegistration, FeatureRange, Image, ImageCell, ResourceType, feature};
+use ottla_net::peer::SOURCE_PORT_TAG;
 use ottla_replica_manager::STANDING_TAG;
 use ottla_types::{ErrorCode, NodeId};
 
@@ -80,6 +81,10 @@ impl Handler for ApiVersions {
             (None, _) | (_, -1) => return refused(ErrorCode::INVALID_REQUEST),
             (Some(cluster), node) if *cluster == self.cluster_id && node == self.node_id => {
                 ctx.client.set_verified_node();
+                let port = request.unknown_tagged_fields.get(&SOURCE_PORT_TAG);
+                if port.is_some_and(|port| **port != ctx.peer.port().to_be_bytes()) {
+                    ctx.client.set_proxied();
+                }
             }
             _ => return refused(ErrorCode::REBOOTSTRAP_REQUIRED),
         }

@@ -42,6 +42,9 @@ impl Handler for BrokerHeartbeat {
         let epoch = request.broker_epoch;
         let from = ctx.peer.ip();
         self.connections.heartbeat(ctx.connection, id, epoch);
+        if ctx.client.is_proxied() {
+            self.connections.proxied(ctx.peer.ip());
+        }
         let warnings = self.warnings.clone();
         let answer = submit(&*self.quorum, ctx, request.clone()).inspect(move |answer| {
             if let Ok(response) = answer

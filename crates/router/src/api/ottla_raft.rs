@@ -8,11 +8,12 @@ use ottla_raft::RejectedSender;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId, WarnOnce, warn_once};
 
-use crate::{Authorization, Handler, Quorum, Reply, RequestContext};
+use crate::{Authorization, BrokerConnections, Handler, Quorum, Reply, RequestContext};
 
 pub(crate) struct OttlaRaft {
     quorum: Arc<dyn Quorum>,
     sender: Sender,
+    connections: Arc<dyn BrokerConnections>,
     cluster_id: Arc<str>,
     node_id: NodeId,
     /// Suppresses repeated warnings. A refused controller retries several times a second.
@@ -23,10 +24,11 @@ impl OttlaRaft {
     pub(crate) fn new(
         quorum: Arc<dyn Quorum>,
         sender: Sender,
+        connections: Arc<dyn BrokerConnections>,
         cluster_id: Arc<str>,
         node_id: NodeId,
     ) -> Self {
-        Self { quorum, sender, cluster_id, node_id, warnings: WarnOnce::default() }
+        Self { quorum, sender, connections, cluster_id, node_id, warnings: WarnOnce::default() }
     }
 
     fn check(&self, request: &OttlaRaftRequest, ctx: &RequestContext) -> ErrorCode {
@@ -82,6 +84,9 @@ impl Handler for OttlaRaft {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
+        if ctx.client.is_proxied() {
+            self.connections.proxied(ctx.peer.ip());
+        }
         let mut code = self.check(&request, ctx);
         let mut response = OttlaRaftResponse::default();
         if code == ErrorCode::NONE {
@@ -127,7 +132,8 @@ mod tests {
             security: Arc::default(),
             network: Arc::default(),
         };
-        let node = OttlaRaft::new(FakeQuorum::new(true), Sender::new(identity, Vec::new()), "here".into(), 1);
+        let sender = Sender::new(identity, Vec::new());
+        let node = OttlaRaft::new(FakeQuorum::new(true), sender, Arc::new(()), "here".into(), 1);
         let request = |cluster: &'static str, from, to, directory| OttlaRaftRequest {
             cluster_id: cluster.into(),
             from,

@@ -65,6 +65,16 @@ fn keeps_its_time_when_the_only_other_node_steps() {
 }
 
 #[test]
+fn stamps_the_later_time_when_no_other_node_answers() {
+    let silence = round(&[], 1);
+    let woken = after(confirmed(), 30, &silence);
+    assert_eq!((errors(woken, 30), woken.is_skewed()), ([30, 0], false));
+    assert_eq!(errors(after(woken, 30, &silence), 30), [30, 0]);
+    assert_eq!(errors(after(woken, 30, &round(&[0, 0], 0)), 30), [0, 0], "the step was wrong");
+    assert_eq!(errors(after(confirmed(), -30, &silence), -30), [0, -30]);
+}
+
+#[test]
 fn takes_the_time_of_the_others_when_it_starts_wrong() {
     let mut one = round(&[0], 0);
     one.readings[0].confirmed = Some(clock(0));

@@ -169,9 +169,16 @@ impl Runner {
         let cordoned = args.take_key("cordoned").map(uuids);
         let reports = self.reports(args)?.map(|bytes| (REPORTS_TAG, bytes));
         let keeps_followers = key(args, "keeps_followers")?.unwrap_or(false);
+        // The value is `unknown`, or the name of a topic.
+        let unreplicated = match key::<String>(args, "unreplicated")?.as_deref() {
+            Some("unknown") => None,
+            name => {
+                Some(name.and_then(|it| self.state.image.topic(it)).map(|it| it.id).into_iter().collect())
+            }
+        };
         let reach = key::<String>(args, "unreachable")?.map(|ids| {
             let unreachable = ids.split(',').filter_map(|id| id.parse().ok()).collect();
-            (STANDING_TAG, ReachReport { unreachable, keeps_followers }.encode())
+            (STANDING_TAG, ReachReport { unreachable, keeps_followers, unreplicated }.encode())
         });
         let wants: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
         let unknown_tagged_fields = reports.into_iter().chain(reach).collect();

@@ -3,14 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
-use ottla_clock::{Origin, Reading};
 use ottla_codec::messages::{OttlaConsoleResponse, OttlaNetworkRequest};
 use ottla_net::peer::{PeerId, PeerState};
 use ottla_report::network::{NodeView, Unreachable};
-use ottla_types::{Clock as _, NodeId};
+use ottla_types::Clock as _;
 use tokio::time::timeout;
 
-use super::{INTERVAL_MS, NetworkWatch, witnesses::MAX_BROKERS};
+use super::NetworkWatch;
 
 /// Longest wait for the view of a controller. Afterwards, the operator's answer lacks it.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,15 +19,12 @@ const MAX_UNREACHABLE: usize = 1000;
 impl NetworkWatch {
     /// Answers a request that the caller has authorized.
     pub fn answer(self: Arc<Self>, request: OttlaNetworkRequest) -> BoxFuture<'static, OttlaConsoleResponse> {
-        if let Some((id, origin)) = request.node_id.zip(request.clock_origin) {
-            self.note_clock(id, Origin(origin));
-        }
         Box::pin(async move {
             let mut views = vec![self.view()];
             if request.node_id.is_none() {
                 // Operators usually reach only the brokers.
                 let controllers = self.other_controllers();
-                let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one, None)));
+                let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one)));
                 let answers = join_all(asked).await;
                 views.extend(answers.into_iter().filter_map(|answer| Some(answer.ok()?.ok()??.0)));
             }
@@ -49,34 +45,10 @@ impl NetworkWatch {
             build: Some(self.parts.build.clone()),
             machine_ms: clock.machine().at(now).0,
             confirmed_ms: keeper.confirmed().map(|confirmed| confirmed.at(now).0),
-            monotonic_ms: self.needs_clocks().then_some(now.0),
             skew_ms: keeper.skew_ms(),
             is_skewed: keeper.is_skewed(),
             unreachable: peers.into_iter().filter_map(unreachable).take(MAX_UNREACHABLE).collect(),
         }
-    }
-
-    /// True if this node cannot ask brokers, and the other controllers are too few to outvote its machine.
-    fn needs_clocks(&self) -> bool {
-        !self.parts.config.is_broker && self.other_controllers().len() < 2
-    }
-
-    fn note_clock(&self, id: NodeId, origin: Origin) {
-        if !self.needs_clocks() {
-            return;
-        }
-        let mut sent = self.sent_clocks.lock();
-        if sent.len() < MAX_BROKERS || sent.contains_key(&id) {
-            sent.insert(id, (origin, self.parts.clock.ticks()));
-        }
-    }
-
-    /// Returns the clocks that brokers have sent lately, and forgets the older ones.
-    pub(super) fn sent_clocks(&self) -> Vec<Reading> {
-        let now = self.parts.clock.ticks();
-        let mut sent = self.sent_clocks.lock();
-        sent.retain(|_, (_, arrival)| now.since(*arrival) < 2 * INTERVAL_MS);
-        sent.values().map(|&(machine, _)| Reading { machine, confirmed: None }).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_clock::{Origin, Reading};
+use ottla_clock::Reading;
 use ottla_codec::messages::{
     DescribeQuorumRequest, OttlaNetworkRequest,
     describe_quorum_request::{PartitionData, TopicData},
@@ -10,13 +10,13 @@ use ottla_codec::messages::{
 use ottla_metadata::Image;
 use ottla_net::peer::{Peer, PeerError, PeerId};
 use ottla_report::network::NodeView;
-use ottla_types::{Clock as _, METADATA_TOPIC, Millis};
+use ottla_types::{Clock as _, METADATA_TOPIC, Millis, NodeId};
 
 use super::NetworkWatch;
 use crate::controller::{ActiveController, registered};
 
 /// Maximum number of brokers whose clocks count for one node. The others are not asked.
-pub(super) const MAX_BROKERS: usize = 4;
+const MAX_BROKERS: usize = 4;
 
 /// Another node whose clock counts.
 pub(super) struct Witness {
@@ -34,11 +34,13 @@ pub(super) enum Told {
 }
 
 impl NetworkWatch {
-    /// True if the cluster has another node, running or not.
+    /// True if the cluster has another node that this one could ask, running or not.
     pub(super) fn knows_others(&self, image: &Image) -> bool {
         let config = &self.parts.config;
         let voters = config.quorum.voters.iter().map(|voter| &voter.id);
-        voters.chain(image.controllers.keys()).chain(image.brokers.keys()).any(|id| *id != config.node_id)
+        let is_other = |id: &NodeId| *id != config.node_id;
+        voters.chain(image.controllers.keys()).any(is_other)
+            || (config.is_broker && image.brokers.keys().any(is_other))
     }
 
     /// Returns the other controllers.
@@ -93,26 +95,22 @@ impl NetworkWatch {
     }
 
     /// Returns the view of a node, with the monotonic time of the question. `None` after a refusal.
-    pub(super) async fn ask_view(
-        &self,
-        witness: &Witness,
-        clock_origin: Option<i64>,
-    ) -> Result<Option<(NodeView, Millis)>, PeerError> {
+    pub(super) async fn ask_view(&self, witness: &Witness) -> Result<Option<(NodeView, Millis)>, PeerError> {
         let mut sent = Millis(0);
         let request = |_| {
             // The connection is open now, so its setup is no part of the round trip.
             sent = self.parts.clock.ticks();
-            OttlaNetworkRequest { node_id: Some(self.parts.config.node_id), clock_origin }
+            OttlaNetworkRequest { node_id: Some(self.parts.config.node_id) }
         };
         let (_, answer) = witness.peer.ask(0..=0, request).await?;
         let view = serde_json::from_slice::<[NodeView; 1]>(&answer.report).ok();
         Ok(view.filter(|[view]| view.id == witness.id.node()).map(|[view]| (view, sent)))
     }
 
-    /// Asks a node for its time, and tells it this machine's time if it wants that.
+    /// Asks a node for its time.
     pub(super) async fn ask_time(&self, witness: &Witness) -> Told {
         let clock = &self.parts.clock;
-        let (view, sent) = match self.ask_view(witness, None).await {
+        let (view, sent) = match self.ask_view(witness).await {
             Ok(Some(answer)) => answer,
             Err(PeerError::Unsupported { .. }) => {
                 return self.ask_kafka(witness).await.map_or(Told::NoTime, Told::Time);
@@ -121,15 +119,7 @@ impl NetworkWatch {
         };
         let now = clock.ticks();
         let reading = Reading::new(sent, now, Millis(view.machine_ms), view.confirmed_ms.map(Millis));
-        let Some(reading) = reading else { return Told::Nothing };
-        if let Some(monotonic_ms) = view.monotonic_ms
-            && !self.parts.config.is_controller
-        {
-            let origin = Origin::of(clock.machine().at(now), Millis(monotonic_ms));
-            // After a failure, the next round sends the clock again.
-            let _ = self.ask_view(witness, Some(origin.0)).await;
-        }
-        Told::Time(reading)
+        reading.map_or(Told::Nothing, Told::Time)
     }
 
     /// Reads the clock of Kafka's active controller, which describes itself as caught up at this moment.

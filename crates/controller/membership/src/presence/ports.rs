@@ -55,7 +55,7 @@ impl ReachedPorts {
         contact(None, &address.ip().to_string(), address.port(), CONNECT_TIMEOUT, &self.options).await
     }
 
-    /// Keeps one task for each unfenced broker except `own`.
+    /// Keeps one task for each unfenced broker of Ottla except `own`.
     pub(super) async fn follow(self: Arc<Self>, image: Arc<ImageCell>, own: NodeId) {
         let mut images = image.watch();
         let mut tasks: HashMap<NodeId, (BrokerRegistration, Task)> = HashMap::new();
@@ -63,7 +63,9 @@ impl ReachedPorts {
             let brokers = images.get().brokers.clone();
             tasks.retain(|id, (known, _)| brokers.get(id).is_some_and(|now| **now == *known));
             self.reached.lock().retain(|(id, _), _| tasks.contains_key(id));
-            for broker in brokers.values().filter(|broker| broker.is_active() && broker.id != own) {
+            let others = brokers.values().filter(|broker| broker.is_active() && broker.id != own);
+            // Only Ottla's brokers have this feature.
+            for broker in others.filter(|broker| broker.knows_mirrors()) {
                 tasks.entry(broker.id).or_insert_with(|| {
                     let task = Task::start("broker-port", self.clone().keep_current(broker.clone()));
                     (BrokerRegistration::clone(broker), task)

@@ -166,7 +166,7 @@ mod tests {
         });
         round_trip(&OttlaReportRequest { parts: 5, name: Some("".into()), probes: "[]".into() });
         round_trip(&OttlaReportRequest { parts: -1, ..Default::default() });
-        round_trip(&OttlaNetworkRequest { node_id: Some(0), clock_origin: Some(-7) });
+        round_trip(&OttlaNetworkRequest { node_id: Some(0) });
         round_trip(&OttlaNetworkRequest::default());
         round_trip(&OttlaMirrorRequest { json: "{}".into() });
         round_trip(&OttlaAlterMirrorRequest { json: "{}".into() });

@@ -21,9 +21,6 @@ pub(super) static REQUEST: MessageShape = MessageShape {
 pub struct OttlaNetworkRequest {
     /// The node that asks. `None` for an operator, who also gets the views of the controllers.
     pub node_id: Option<i32>,
-    /// The wall clock of the sender's machine, minus the receiver's monotonic clock, in milliseconds. A delay
-    /// of the request does not falsify this value.
-    pub clock_origin: Option<i64>,
 }
 
 impl Wire for OttlaNetworkRequest {
@@ -32,18 +29,19 @@ impl Wire for OttlaNetworkRequest {
 
     fn write<S: Sink>(&self, out: &mut S, _: i16) -> Result<()> {
         out.i32(self.node_id.unwrap_or(-1));
-        out.bool(self.clock_origin.is_some());
-        out.i64(self.clock_origin.unwrap_or(0));
+        // Version 0.3.0 expects two more fields, which are no longer used.
+        out.bool(false);
+        out.i64(0);
         wire::put_unknown_tags(out, &Default::default());
         Ok(())
     }
 
     fn read<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
         let node_id = wire::get_i32(buf)?;
-        let has_clock = wire::get_bool(buf)?;
-        let origin = wire::get_i64(buf)?;
+        wire::get_bool(buf)?;
+        wire::get_i64(buf)?;
         wire::get_unknown_tags(buf)?;
-        Ok(Self { node_id: (node_id >= 0).then_some(node_id), clock_origin: has_clock.then_some(origin) })
+        Ok(Self { node_id: (node_id >= 0).then_some(node_id) })
     }
 }
 

@@ -85,6 +85,11 @@ impl Meter {
         self.has_ended.load(Ordering::Acquire)
     }
 
+    /// Returns this node's port of the connection, unless the socket is closed.
+    pub(super) fn local_port(&self) -> Option<u16> {
+        Some(self.socket.upgrade()?.lock().stream.local_addr().ok()?.port())
+    }
+
     /// Returns the counters. Needs no system call.
     pub(super) fn read(&self) -> Transferred {
         self.socket.upgrade().map(|socket| socket.lock().bytes).unwrap_or_default()

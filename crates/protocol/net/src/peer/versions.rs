@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use ottla_codec::{
     StrBytes, api, decode_response,
     messages::{ApiVersionsRequest, ApiVersionsResponse},
@@ -13,6 +14,10 @@ use super::{PeerError, link::Link};
 
 /// The first version of ApiVersions that names the expected cluster and node.
 pub(super) const IDENTITY_VERSION: i16 = 5;
+
+/// Tag of a field in ApiVersions with the sender's own port of the connection, as two bytes in network order.
+/// A receiver that sees another port knows that a proxy is between the two nodes.
+pub const SOURCE_PORT_TAG: i32 = 0x4f61;
 
 /// Asks for the peer's versions. `expected` are the cluster id and the node id that the peer must have.
 pub(super) async fn negotiate(
@@ -61,6 +66,10 @@ async fn ask(
     if version >= IDENTITY_VERSION {
         request.cluster_id = expected.map(|(cluster_id, _)| wire(cluster_id));
         request.node_id = expected.map_or(-1, |(_, node_id)| node_id);
+        if let Some(port) = expected.and(link.meter.local_port()) {
+            let field = Bytes::copy_from_slice(&port.to_be_bytes());
+            request.unknown_tagged_fields.insert(SOURCE_PORT_TAG, field);
+        }
     }
     let mut body = link.exchange(link.encode(version, client_id, &request)?).await?;
     let is_unsupported = body.starts_with(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes());

@@ -3,15 +3,19 @@
 use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_types::{NodeId, Offset};
+use ottla_types::{NodeId, Offset, TopicId};
+use uuid::Uuid;
 
 /// Tag of a request's [`ReachReport`], and of a response's [`SessionGrant`]. In ApiVersions, it is the tag of
 /// a probe's padding.
 pub const STANDING_TAG: i32 = 0x4f60;
 
-const VERSION: u8 = 0;
+const VERSION: u8 = 1;
 /// Maximum number of brokers in a report. Further ones are left out.
 const MAX_REPORTED: u16 = 1_024;
+/// Maximum number of topics in a report, so that a heartbeat fits into one packet. With more, the report has
+/// no list.
+const MAX_TOPICS: usize = 64;
 
 /// A broker's report about its links to other brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +24,9 @@ pub struct ReachReport {
     pub unreachable: BTreeSet<NodeId>,
     /// True if only `replica.lag.time.max.ms` may remove this broker's followers from in-sync sets.
     pub keeps_followers: bool,
+    /// The topics with records that this broker has acknowledged with `acks=1` or taken with `acks=0`, and that
+    /// an in-sync follower lacks. A hand-over could lose them. Without a list, the broker hands nothing over.
+    pub unreplicated: Option<BTreeSet<TopicId>>,
 }
 
 impl ReachReport {
@@ -29,6 +36,9 @@ impl ReachReport {
         let mut out = vec![VERSION, self.keeps_followers.into()];
         out.put_u16(count);
         self.unreachable.iter().take(count.into()).for_each(|id| out.put_i32(*id));
+        let topics = self.unreplicated.as_ref().filter(|topics| topics.len() <= MAX_TOPICS);
+        out.put_i8(topics.map_or(-1, |topics| topics.len() as i8));
+        topics.into_iter().flatten().for_each(|topic| out.put_u128(topic.0.as_u128()));
         out.into()
     }
 
@@ -38,7 +48,10 @@ impl ReachReport {
         let keeps_followers = bytes.try_get_u8().ok()? != 0;
         let count = bytes.try_get_u16().ok()?.min(MAX_REPORTED);
         let unreachable = (0..count).map(|_| bytes.try_get_i32().ok()).collect::<Option<_>>()?;
-        Some(Self { unreachable, keeps_followers })
+        let count = bytes.try_get_i8().ok()?;
+        let topics = (0..count).map(|_| Some(TopicId(Uuid::from_u128(bytes.try_get_u128().ok()?))));
+        let unreplicated = (count >= 0).then_some(topics.collect::<Option<_>>()?);
+        Some(Self { unreachable, keeps_followers, unreplicated })
     }
 }
 
@@ -49,6 +62,10 @@ pub struct SessionGrant {
     pub timeout_ms: i32,
     /// Offset of the controller's last metadata record.
     pub metadata_offset: Offset,
+    /// True if an in-sync follower cannot reach the broker. Its next report then lists the unreplicated topics.
+    pub is_unreachable: bool,
+    /// Offset of the metadata record with which the broker has just handed partitions over, or -1.
+    pub hand_over_offset: Offset,
 }
 
 impl SessionGrant {
@@ -57,6 +74,8 @@ impl SessionGrant {
         let mut out = vec![VERSION];
         out.put_i32(self.timeout_ms);
         out.put_i64(self.metadata_offset);
+        out.put_u8(self.is_unreachable.into());
+        out.put_i64(self.hand_over_offset);
         out.into()
     }
 
@@ -64,6 +83,9 @@ impl SessionGrant {
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
         let timeout_ms = bytes.try_get_i32().ok().filter(|ms| *ms > 0)?;
-        Some(Self { timeout_ms, metadata_offset: bytes.try_get_i64().ok()? })
+        let metadata_offset = bytes.try_get_i64().ok()?;
+        let is_unreachable = bytes.try_get_u8().ok()? != 0;
+        let hand_over_offset = bytes.try_get_i64().ok()?;
+        Some(Self { timeout_ms, metadata_offset, is_unreachable, hand_over_offset })
     }
 }

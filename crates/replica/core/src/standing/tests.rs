@@ -14,7 +14,8 @@ struct Scene {
     probes: usize,
 }
 
-const GRANT: SessionGrant = SessionGrant { timeout_ms: 9_000, metadata_offset: 5 };
+const GRANT: SessionGrant =
+    SessionGrant { timeout_ms: 9_000, metadata_offset: 5, is_unreachable: false, hand_over_offset: -1 };
 
 impl Scene {
     fn new(brokers: NodeId) -> Self {
@@ -169,7 +170,34 @@ fn reports_restarted_broker_only_when_link_was_cut() {
 fn reports_earlier_when_lag_limit_is_short() {
     let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
     scene.standing.settings.explicit_lag_ms = Some(10_000);
-    assert_eq!(scene.run(6_000).report(), ReachReport { unreachable: [1].into(), keeps_followers: true });
+    let report = ReachReport { unreachable: [1].into(), keeps_followers: true, unreplicated: None };
+    assert_eq!(scene.run(6_000).report(), report);
+}
+
+#[test]
+fn steps_aside_until_it_has_the_metadata_of_its_hand_over() {
+    let mut scene = Scene::new(3);
+    scene.grant = Some(SessionGrant { metadata_offset: 9, hand_over_offset: 8, ..GRANT });
+    scene.run(500);
+    scene.grant = Some(SessionGrant { metadata_offset: 9, ..GRANT });
+    assert_eq!(scene.run(8_000).aside(), None);
+    assert_eq!(scene.run(1_000).aside(), Some(Aside::Outdated));
+    scene.offset = 8;
+    assert_eq!(scene.run(500).aside(), None);
+}
+
+#[test]
+fn goes_on_when_its_metadata_only_lags() {
+    let mut scene = Scene::new(3);
+    scene.grant = Some(SessionGrant { metadata_offset: 8, ..GRANT });
+    assert_eq!(scene.run(60_000).aside(), None);
+}
+
+#[test]
+fn sends_no_list_when_too_many_topics_are_unreplicated() {
+    let topics = (0..200).map(|id| ottla_types::TopicId(uuid::Uuid::from_u128(id))).collect();
+    let report = ReachReport { unreplicated: Some(topics), ..ReachReport::default() };
+    assert_eq!(ReachReport::decode(&report.encode()), Some(ReachReport::default()));
 }
 
 #[test]
@@ -182,7 +210,8 @@ fn blames_no_leader_when_it_returns_from_isolation() {
 
 #[test]
 fn decodes_fields_and_rejects_cut_bytes() {
-    let report = ReachReport { unreachable: [1, 7].into(), keeps_followers: true };
+    let unreplicated = Some([ottla_types::TopicId::METADATA].into());
+    let report = ReachReport { unreachable: [1, 7].into(), keeps_followers: true, unreplicated };
     let bytes = report.encode();
     assert_eq!(ReachReport::decode(&bytes), Some(report));
     assert!((0..bytes.len()).all(|len| ReachReport::decode(&bytes[..len]).is_none()));

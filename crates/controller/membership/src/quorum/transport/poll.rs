@@ -1,7 +1,7 @@
 //! Carries a leader's messages in its responses while its own connection to a follower fails (ADR 0056).
 //!
-//! A *poll* is a follower's usual request with one more field. Only followers poll, and only their leader. So
-//! a controller leads only while the voters can connect to it, as in Kafka.
+//! A *poll* is a follower's usual request with one more field. Only a leader answers it. So a controller
+//! leads only while the voters can connect to it, as in Kafka.
 
 use std::{sync::Weak, time::Duration};
 
@@ -12,6 +12,7 @@ use ottla_codec::{
 };
 use ottla_controller_core::Controller;
 use ottla_raft::{Handle, node_of, raft_id};
+use ottla_types::NodeId;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 use uuid::Uuid;
@@ -50,7 +51,9 @@ impl Sender {
             let poll_from = Instant::now() + sender.identity.timeout / 4;
             *sender.heard.lock() = Some(Heard { raft_id: from, poll_from });
         }
-        if !request.unknown_tagged_fields.contains_key(&POLL_TAG) {
+        if !request.unknown_tagged_fields.contains_key(&POLL_TAG)
+            || sender.leader() != Some(sender.identity.node_id)
+        {
             return;
         }
         let Some(member) = sender.routes.lock().get(&from).map(|route| route.member.clone()) else { return };
@@ -63,13 +66,23 @@ impl Sender {
 }
 
 impl Inner {
+    fn leader(&self) -> Option<NodeId> {
+        self.quorum.get()?.status().borrow().leader
+    }
+
     /// True if the member with this raft id is this node's leader.
     fn follows(&self, member: u64) -> bool {
-        self.quorum.get().is_some_and(|quorum| quorum.status().borrow().leader == node_of(member))
+        self.leader() == node_of(member)
+    }
+
+    /// True if requests to this member are polls. A voter that knows no leader polls with its requests for
+    /// votes, because any member may be a leader that cannot connect to it.
+    pub(super) fn polls(&self, member: u64) -> bool {
+        self.leader().is_none() || self.silent_leader() == Some(member)
     }
 
     /// Returns the leader's raft id if its own requests have stopped.
-    pub(super) fn silent_leader(&self) -> Option<u64> {
+    fn silent_leader(&self) -> Option<u64> {
         let heard = (*self.heard.lock())?;
         (heard.poll_from <= Instant::now() && self.follows(heard.raft_id)).then_some(heard.raft_id)
     }
@@ -77,6 +90,9 @@ impl Inner {
     /// Passes the messages in the response to a poll to the quorum, with the checks of a request.
     pub(super) fn deliver_polled(&self, leader: u64, mut field: Bytes) {
         let Some(quorum) = self.quorum.get() else { return };
+        if self.leader().is_none() {
+            *self.heard.lock() = Some(Heard { raft_id: leader, poll_from: Instant::now() });
+        }
         let request = decode::<OttlaRaftRequest>(OTTLA_RAFT, 0, &mut field).ok().filter(|request| {
             *request.cluster_id == *self.identity.cluster_id
                 && Some(request.from) == node_of(leader)

@@ -156,7 +156,7 @@ impl Member {
     ) -> Result<OttlaRaftResponse, PeerError> {
         let peer = sender.peer(self.raft_id, lane).ok_or(PeerError::Disconnected)?;
         let mut request = sender.request(self.raft_id, messages);
-        let is_poll = sender.silent_leader() == Some(self.raft_id);
+        let is_poll = sender.polls(self.raft_id);
         if is_poll {
             request.unknown_tagged_fields.insert(POLL_TAG, Bytes::new());
         }
