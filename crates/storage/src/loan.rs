@@ -1,5 +1,5 @@
-//! Counts cached bytes that readers hold. A response keeps its batches in memory after their eviction, for as
-//! long as its client does not read.
+//! Counts the buffers that a tail cache and its readers keep in memory. A response keeps its batches after
+//! their eviction, for as long as its client does not read. One batch keeps the whole buffer that it lies in.
 
 use std::sync::{
     Arc,
@@ -7,38 +7,50 @@ use std::sync::{
 };
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
-/// Size in bytes from which a read counts. Smaller ones fit into a socket.
-const COUNTED_MIN: usize = 8 << 10;
-
-/// The reads of one tail cache that are still in use.
+/// The buffers of one tail cache that are still in use.
 #[derive(Debug)]
 pub(crate) struct Loans {
-    lent: Arc<AtomicUsize>,
-    /// Maximum bytes of all these reads. Further ones use the segment file.
+    used: Arc<AtomicUsize>,
+    /// Maximum bytes of all these buffers. Beyond it, reads use the segment file.
     limit: usize,
 }
 
-/// The last part of a read, with the size of the whole read.
+/// Counts the bytes of one buffer until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Buffer {
+    bytes: usize,
+    used: Arc<AtomicUsize>,
+}
+
+/// The last part of a read, with the buffers of the whole read.
 struct Loan {
     last: Bytes,
-    bytes: usize,
-    lent: Arc<AtomicUsize>,
+    _buffers: SmallVec<[Arc<Buffer>; 4]>,
 }
 
 impl Loans {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { lent: Arc::default(), limit }
+        Self { used: Arc::default(), limit }
     }
 
-    /// Counts the `bytes` of a read until its `last` part is dropped. False if they exceed the limit.
-    pub(crate) fn lend(&self, last: &mut Bytes, bytes: usize) -> bool {
-        if bytes < COUNTED_MIN {
-            return true;
+    /// Counts a buffer of `bytes` bytes.
+    pub(crate) fn count(&self, bytes: usize) -> Arc<Buffer> {
+        self.used.fetch_add(bytes, Ordering::Relaxed);
+        Arc::new(Buffer { bytes, used: Arc::clone(&self.used) })
+    }
+
+    /// Keeps the `buffers` of a read counted until its `last` part is dropped. False beyond the limit.
+    pub(crate) fn lend<'a>(&self, last: &mut Bytes, buffers: impl Iterator<Item = &'a Arc<Buffer>>) -> bool {
+        let mut kept = SmallVec::new();
+        for buffer in buffers {
+            if kept.last().is_none_or(|previous| !Arc::ptr_eq(previous, buffer)) {
+                kept.push(Arc::clone(buffer));
+            }
         }
-        let before = self.lent.fetch_add(bytes, Ordering::Relaxed);
-        *last = Bytes::from_owner(Loan { last: std::mem::take(last), bytes, lent: Arc::clone(&self.lent) });
-        before + bytes <= self.limit
+        *last = Bytes::from_owner(Loan { last: std::mem::take(last), _buffers: kept });
+        self.used.load(Ordering::Relaxed) <= self.limit
     }
 }
 
@@ -48,27 +60,8 @@ impl AsRef<[u8]> for Loan {
     }
 }
 
-impl Drop for Loan {
+impl Drop for Buffer {
     fn drop(&mut self) {
-        self.lent.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn refuses_reads_while_earlier_ones_hold_the_limit() {
-        let loans = Loans::new(100_000);
-        let read = |bytes| {
-            let mut part = Bytes::from(vec![7; bytes]);
-            loans.lend(&mut part, bytes).then_some(part)
-        };
-        let first = read(60_000).expect("fits");
-        assert!(first[..] == [7; 60_000]);
-        assert!(read(60_000).is_none() && read(40_000).is_some());
-        drop(first);
-        assert!(read(100_000).is_some());
+        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -137,7 +137,10 @@ impl LogReader {
         }
         slice.parts = parts_of(state.tail.range(first..first + count));
         let Some(Part::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
-        self.shared.tail.loans.lend(last, slice.bytes).then_some(slice)
+        let loans = &self.shared.tail.loans;
+        let joined = (count > UNJOINED_BATCHES).then(|| loans.count(slice.bytes));
+        let buffers = state.tail.range(first..first + count).flat_map(|batch| &batch.buffers);
+        loans.lend(last, buffers.flatten().chain(&joined)).then_some(slice)
     }
 
     fn read_files(&self, args: &ReadArgs) -> Result<Slice, Fault> {

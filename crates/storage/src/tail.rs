@@ -18,7 +18,11 @@ use ottla_types::Offset;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::{demand::Demand, loan::Loans, pin::Pin};
+use crate::{
+    demand::Demand,
+    loan::{Buffer, Loans},
+    pin::Pin,
+};
 
 /// Maximum size of a batch that is copied, in bytes. Larger ones keep their network buffer.
 const COPY_MAX: usize = 8 << 10;
@@ -37,6 +41,8 @@ pub(crate) struct TailBatch {
     pub(crate) rest: Bytes,
     /// Position in the sequence of all appended bytes, as [`Demand`] counts them.
     pub(crate) place: u64,
+    /// The buffers of `head` and of `rest`.
+    pub(crate) buffers: [Option<Arc<Buffer>>; 2],
     _pin: Option<Pin>,
 }
 
@@ -59,10 +65,11 @@ pub(crate) struct TailCache<L> {
     budget: usize,
     /// Decides how much of the budget is used.
     pub(crate) demand: Demand,
-    /// Readers may hold as many bytes as the cache.
+    /// Readers may hold as many bytes again as the cache, whose first and last chunks are partly unused.
     pub(crate) loans: Loans,
     pinned: Arc<AtomicUsize>,
-    chunk: Mutex<BytesMut>,
+    /// The free rest of the newest chunk, and the count of that chunk.
+    chunk: Mutex<(BytesMut, Option<Arc<Buffer>>)>,
     queue: Mutex<Queue<L>>,
 }
 
@@ -86,7 +93,7 @@ impl<L> TailCache<L> {
         Self {
             budget,
             demand: Demand::new(budget),
-            loans: Loans::new(budget),
+            loans: Loans::new(budget.saturating_add(CHUNK).saturating_mul(2)),
             pinned: Arc::default(),
             chunk: Mutex::default(),
             queue: Mutex::new(Queue { entries: VecDeque::new(), own_bytes: 0 }),
@@ -108,12 +115,13 @@ impl<L> TailCache<L> {
             return None;
         }
         let mut kept = Prepared { batches: SmallVec::with_capacity(batches.len()), own_bytes: 0 };
-        let mut chunk = self.chunk.lock();
+        let (chunk, of_chunk) = &mut *self.chunk.lock();
         for batch in batches {
             let copied = batch.size_in_bytes() <= COPY_MAX;
             let len = if copied { batch.size_in_bytes() } else { batch.head.len() };
             if chunk.capacity() - chunk.len() < len {
                 *chunk = BytesMut::with_capacity(CHUNK);
+                *of_chunk = Some(self.loans.count(CHUNK));
             }
             chunk.extend_from_slice(&batch.head);
             if copied {
@@ -121,20 +129,19 @@ impl<L> TailCache<L> {
             }
             let head = chunk.split().freeze();
             kept.own_bytes += len + OVERHEAD;
-            let (rest, pin) = match pin {
-                _ if copied => (Bytes::new(), None),
-                Some(pin) => {
-                    pin.count();
-                    (batch.rest.clone(), Some(pin.clone()))
-                }
+            let rest = if copied { Bytes::new() } else { batch.rest.clone() };
+            let pin = if copied { None } else { pin };
+            let of_rest = match pin {
+                Some(pin) => Some(Arc::clone(pin.count(&self.loans))),
                 None => {
-                    kept.own_bytes += batch.rest.len();
-                    (batch.rest.clone(), None)
+                    kept.own_bytes += rest.len();
+                    (!copied).then(|| self.loans.count(rest.len()))
                 }
             };
+            let buffers = [of_chunk.clone(), of_rest];
             let base = batch.header.base_offset;
             let next = batch.header.next_offset();
-            kept.batches.push(TailBatch { base, next, head, rest, place, _pin: pin });
+            kept.batches.push(TailBatch { base, next, head, rest, place, buffers, _pin: pin.cloned() });
         }
         Some(kept)
     }
@@ -211,6 +218,31 @@ mod tests {
         assert!(slice.parts.iter().flat_map(in_memory).eq(written.iter().copied()));
         assert_eq!((slice.first_batch_offset, slice.end, slice.bytes), (1, 2999, written.len()));
         assert_eq!(slice.parts.len(), 4, "two runs, and the header and the records of the large batch");
+    }
+
+    #[test]
+    fn counts_the_whole_buffers_that_unsent_reads_keep() {
+        const BUDGET: usize = 1 << 20;
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: None };
+        meta.format(temporary.path()).expect("formats");
+        let options = DirOptions { tail_bytes: BUDGET, ..DirOptions::default() };
+        let dir = LogDir::open(temporary.path(), options, Arc::new(SystemClock::new())).expect("opens");
+        let partition = TopicPartition::new("t", 0);
+        let mut log = dir.create_log(&partition, TopicId::METADATA, Arc::default()).expect("creates");
+        // A large batch keeps its request. A small one keeps a chunk, which nine such batches overflow.
+        for (size, appends, kept) in [(10_000, 1, 200_000), (7500, 9, CHUNK)] {
+            let mut unsent = Vec::new();
+            for _ in 0..100 {
+                for _ in 0..appends {
+                    let batch = batch(size).stamp(log.log_end(), 0);
+                    log.append_pinned(&[batch], &dir.pin(200_000)).expect("appends");
+                }
+                unsent.extend(log.reader().read_cached(log.log_end() - 1, 1, log.log_end(), true));
+            }
+            let held = unsent.len() * kept;
+            assert!((BUDGET..3 * BUDGET).contains(&held), "batches of {size} bytes keep {held}");
+        }
     }
 
     #[test]
