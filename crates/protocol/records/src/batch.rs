@@ -7,7 +7,7 @@ use crate::{
     compression::Codec,
     error::BatchError,
     header::{BatchHeader, NO_SEQUENCE, TRANSACTIONAL},
-    records::{DEFAULT_RECORD_LIMIT, Entries, Records},
+    records::{Entries, Records, record_limit},
     stamp::Stamped,
 };
 
@@ -57,7 +57,7 @@ impl Batch {
         }
     }
 
-    /// Returns a reader of the records. Records of more than [`DEFAULT_RECORD_LIMIT`] bytes are refused.
+    /// Returns a reader of the records. Compressed records of more than [`record_limit`] bytes are refused.
     ///
     /// Nothing is allocated per record. A compressed payload is decompressed in chunks while records are
     /// read.
@@ -65,7 +65,7 @@ impl Batch {
     /// # Errors
     /// [`BatchError::UnknownCodec`], [`BatchError::Count`], and errors at the start of a compressed payload.
     pub fn records(&self) -> Result<Records<'_>, BatchError> {
-        self.records_up_to(DEFAULT_RECORD_LIMIT)
+        self.records_up_to(record_limit())
     }
 
     /// Same as [`records`](Self::records), but refuses compressed records of more than `limit` bytes.

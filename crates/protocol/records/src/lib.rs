@@ -39,7 +39,7 @@ pub use error::{BatchError, RecordFault};
 pub use filter::{BatchFilter, Choice, kept_bits, write_empty};
 pub use header::{BatchHeader, MAGIC, NO_SEQUENCE, NO_TIMESTAMP, TimestampType};
 pub use record::{Header, Headers, RecordView};
-pub use records::{DEFAULT_RECORD_LIMIT, Entries, Entry, Records};
+pub use records::{DEFAULT_RECORD_LIMIT, Entries, Entry, Records, record_limit};
 pub use search::Room;
 pub use stamp::Stamped;
 pub use validate::{ProduceRules, Refusal, Validated, check_produce};

@@ -8,9 +8,15 @@ use crate::{
     source::{Base, Cursor, Source},
 };
 
-/// Maximum size of a record in [`Batch::records`], in bytes. Larger records are refused. By default,
-/// producers can send them only compressed, because `socket.request.max.bytes` is smaller.
+/// Maximum size of a record in bytes, if memory is ample. Larger records are refused. By default, producers
+/// can send them only compressed, because `socket.request.max.bytes` is smaller.
 pub const DEFAULT_RECORD_LIMIT: usize = 128 << 20;
+
+/// Returns the maximum size in bytes of a record that this process decompresses into memory. With four times
+/// the memory for decompression, a node allows an eighth of its budget.
+pub fn record_limit() -> usize {
+    DEFAULT_RECORD_LIMIT.min(crate::compression::memory_limit().saturating_mul(4))
+}
 
 /// Maximum size of a record that [`Entries`] keeps in memory, in bytes. Larger records are read piece by
 /// piece.

@@ -337,7 +337,7 @@ fn report(replica: &Replica, place: &Place, fault: &Fault) -> Option<i64> {
             replica.fail(fault);
             Some(i64::MAX / 2)
         }
-        Fault::Damaged { .. } | Fault::Broken { .. } => {
+        _ if matches!(fault, Fault::Damaged { .. } | Fault::Broken { .. }) || lacks_memory(fault) => {
             tracing::error!("{name} is not compacted any more until the broker restarts: {fault}");
             Some(i64::MAX / 2)
         }
@@ -351,6 +351,10 @@ fn report(replica: &Replica, place: &Place, fault: &Fault) -> Option<i64> {
             Some(RETRY_MS)
         }
     }
+}
+
+fn lacks_memory(fault: &Fault) -> bool {
+    matches!(fault, Fault::Io { source, .. } if source.kind() == io::ErrorKind::OutOfMemory)
 }
 
 fn is_full(fault: &Fault) -> bool {

@@ -121,6 +121,7 @@ impl Log {
             last_records: partition.producers().last_records(),
             aborted: partition.producers().aborted(0, end).collect(),
             record_limit: DEFAULT_RECORD_LIMIT,
+            memory_limit: usize::MAX,
         };
         // The seed of the hash does not influence the result.
         let map = OffsetMap::new(RandomState::new(), self.start, end.unsigned_abs(), usize::MAX, 0.9);

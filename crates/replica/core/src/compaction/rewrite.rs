@@ -65,6 +65,23 @@ pub struct CleaningFacts {
     pub aborted: Vec<AbortedTransaction>,
     /// Maximum size of a record in bytes. A batch with a larger record stays as it is.
     pub record_limit: usize,
+    /// Maximum size in bytes of a record that fits into memory. If this is the lower limit, a larger record
+    /// fails the cleaning.
+    pub memory_limit: usize,
+}
+
+impl CleaningFacts {
+    fn read_limit(&self) -> usize {
+        self.record_limit.min(self.memory_limit)
+    }
+
+    /// Returns `None` if a batch has a record beyond `record_limit`.
+    fn readable(&self, choice: Result<Choice, BatchError>) -> Result<Option<Choice>, BatchError> {
+        match choice {
+            Err(BatchError::TooLarge { .. }) if self.record_limit <= self.memory_limit => Ok(None),
+            choice => choice.map(Some),
+        }
+    }
 }
 
 /// Decision about a record.
@@ -103,14 +120,6 @@ pub struct Cleaning {
     epoch: Option<LeaderEpoch>,
 }
 
-/// Returns `None` if a batch has a record beyond the limit.
-fn readable(choice: Result<Choice, BatchError>) -> Result<Option<Choice>, BatchError> {
-    match choice {
-        Err(BatchError::TooLarge { .. }) => Ok(None),
-        choice => choice.map(Some),
-    }
-}
-
 impl Cleaning {
     /// Begins a cleaning whose dirty part begins at `first_dirty`.
     pub fn new(map: OffsetMap, first_dirty: Offset, facts: CleaningFacts) -> Self {
@@ -136,7 +145,7 @@ impl Cleaning {
     /// full. The cleaning then ends at the last noted record, and the next cleaning continues.
     ///
     /// # Errors
-    /// [`BatchError`] if the batch is damaged.
+    /// [`BatchError`] if the batch is damaged, or has a record that does not fit into memory.
     pub fn index(&mut self, header: &BatchHeader, payload: &[u8]) -> Result<bool, BatchError> {
         if header.next_offset() <= self.first_dirty {
             return Ok(true);
@@ -155,14 +164,14 @@ impl Cleaning {
                     .contains(&record.offset)
                     .then(|| (hasher.hash(key), record.offset))
             };
-            let indexed = self.filter.choose(header, payload, self.facts.record_limit, note, |keys| {
+            let indexed = self.filter.choose(header, payload, self.facts.read_limit(), note, |keys| {
                 map.prefetch(keys.iter().flatten().map(|(key, _)| *key));
                 room = room && keys.iter().flatten().all(|(key, offset)| map.put(*key, *offset));
                 0
             });
             // If the batch has a record beyond the limit, `clean` keeps the whole batch, so the map needs no
             // entries for it.
-            readable(indexed)?;
+            self.facts.readable(indexed)?;
         }
         if room {
             self.map.cover(header.last_offset());
@@ -221,14 +230,14 @@ impl Cleaning {
     /// Decides which records of a batch stay. Appends the batch to `out` if it changes.
     ///
     /// # Errors
-    /// [`BatchError`] if the batch is damaged.
+    /// [`BatchError`] if the batch is damaged, or has a record that does not fit into memory.
     pub fn clean(
         &mut self,
         header: &BatchHeader,
         payload: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<BatchOutcome, BatchError> {
-        let limit = self.facts.record_limit;
+        let limit = self.facts.read_limit();
         let now = self.facts.now.0;
         self.stats.records_read += u64::from(header.records_count.unsigned_abs());
         let may_remove = !self.keeps_deletions;
@@ -245,7 +254,7 @@ impl Cleaning {
         if discard {
             return Ok(self.without_records(header, keeps_header, out));
         }
-        let Self { map, filter, stats, has_unread, .. } = self;
+        let Self { map, filter, stats, facts, has_unread, .. } = self;
         let hasher = map.hasher();
         let note = |record: &RecordView<'_>| match record.key {
             _ if record.offset > map.latest() || header.is_control() => Fate::Stays,
@@ -257,7 +266,7 @@ impl Cleaning {
             Some(_) if record.value.is_none() && past_horizon && !*has_unread => Fate::Goes,
             Some(key) => Fate::StaysIfLast(hasher.hash(key), record.offset),
         };
-        let choice = readable(filter.choose(header, payload, limit, note, |fates| {
+        let choice = facts.readable(filter.choose(header, payload, limit, note, |fates| {
             map.prefetch(fates.iter().filter_map(Fate::key));
             kept_bits(fates.iter().map(|fate| match fate {
                 Fate::Stays => true,
@@ -310,7 +319,7 @@ impl Cleaning {
         let note = |record: &RecordView<'_>| {
             first_key = first_key.or(record.key.and_then(|key| key.first_chunk::<4>().copied()));
         };
-        self.filter.choose(header, payload, self.facts.record_limit, note, |_| u64::MAX)?;
+        self.filter.choose(header, payload, self.facts.read_limit(), note, |_| u64::MAX)?;
         let Some(marker) = first_key.and_then(|key| Marker::from_key(&key)) else { return Ok(false) };
         Ok(self.cleaned.is_obsolete(header.producer_id, header.last_offset(), marker))
     }

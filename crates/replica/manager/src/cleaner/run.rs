@@ -1,9 +1,11 @@
 //! One cleaning of one log: reads it twice, and replaces its segments group by group.
 
-use std::{cell::Cell, hash::RandomState, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration};
+use std::{
+    cell::Cell, hash::RandomState, io, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration,
+};
 
 use ottla_metrics::Gauge;
-use ottla_records::{BatchHeader, DEFAULT_RECORD_LIMIT, write_empty};
+use ottla_records::{BatchError, BatchHeader, DEFAULT_RECORD_LIMIT, record_limit, write_empty};
 use ottla_replica_core::compaction::{
     BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
 };
@@ -161,8 +163,19 @@ impl Run<'_> {
                 // The limit must never grow. The keys of an unread batch are not indexed again, so a later
                 // cleaning that reads it would remove tombstones and keep their older values.
                 record_limit: DEFAULT_RECORD_LIMIT,
+                memory_limit: record_limit(),
             }
         }))
+    }
+
+    /// Returns the fault for the batch at byte `at`, whose records cannot be read.
+    fn unreadable(&self, piece: Piece<'_>, at: usize, error: &BatchError) -> Fault {
+        let BatchError::TooLarge { limit } = error else { return piece.damaged_at(at) };
+        let cause = format!(
+            "a record decompresses to more than {limit} bytes. Give the node more memory (ottla.memory.bytes)"
+        );
+        let source = io::Error::new(io::ErrorKind::OutOfMemory, cause);
+        Fault::Io { op: "compact", path: self.replica.name.to_string().into(), source }
     }
 
     /// First pass: notes the last offset of each key in the dirty segments.
@@ -175,7 +188,9 @@ impl Run<'_> {
         for segment in segments.iter().filter(|segment| segment.end() > self.log.dirtiness.first_dirty) {
             let read = segment.read(self, buffer, |piece| {
                 for (at, header, payload) in piece.batches() {
-                    let has_room = cleaning.index(&header, payload).map_err(|_| piece.damaged_at(at))?;
+                    let has_room = cleaning
+                        .index(&header, payload)
+                        .map_err(|error| self.unreadable(piece, at, &error))?;
                     self.count_map(cleaning.map_bytes());
                     if !has_room {
                         return Ok(ControlFlow::Break(()));
@@ -294,7 +309,10 @@ impl Run<'_> {
         for (at, header, payload) in piece.batches() {
             last = Some(header);
             new.add(self, |out| {
-                match cleaning.clean(&header, payload, out).map_err(|_| piece.damaged_at(at))? {
+                match cleaning
+                    .clean(&header, payload, out)
+                    .map_err(|error| self.unreadable(piece, at, &error))?
+                {
                     BatchOutcome::Unchanged => {
                         out.extend_from_slice(&piece.bytes[at..at + header.size_in_bytes()]);
                         Ok(Some(header))

@@ -111,6 +111,7 @@ impl Log {
             last_records: self.table.last_records(),
             aborted: self.aborted(),
             record_limit: 1000,
+            memory_limit: usize::MAX,
         };
         let map = OffsetMap::new(RandomState::new(), from, u64::MAX, (keys + 1) * 16, 0.99);
         let mut cleaning = Cleaning::new(map, from, facts);
