@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_client_metrics::Telemetry;
 use ottla_codec::{
     DecodeError, Message, Request, VersionRange, api,
+    guard::{self, Limits},
     messages::{CreateDelegationTokenRequest, ExpireDelegationTokenRequest, RenewDelegationTokenRequest},
 };
 use ottla_config::{BrokerConfig, Settings};
@@ -42,6 +43,10 @@ use crate::{
     topics::log_ends::LogEnds,
     wrong_broker::{Refusals, is_refusal},
 };
+
+/// Bytes of the memory budget for each entry of a request, such as a topic or a partition. A decoded entry
+/// and its answer take a few hundred bytes. A request with more entries closes its connection.
+const BUDGET_PER_ENTRY: usize = 2 << 10;
 
 /// The parts of a broker that handlers use.
 pub struct Services {
@@ -149,12 +154,14 @@ pub struct Entry {
     pub(crate) metrics: Arc<ApiMetrics>,
     /// True if quotas apply to the API.
     pub(crate) has_quotas: bool,
+    /// Maximum number of entries in a request, apart from Kafka's limits.
+    max_entries: u32,
 }
 
 impl Entry {
     fn new(served: Served, handler: Box<dyn AnyHandler>) -> Self {
         let has_quotas = handler.has_quotas();
-        Self { served, handler, metrics: Arc::default(), has_quotas }
+        Self { served, handler, metrics: Arc::default(), has_quotas, max_entries: u32::MAX }
     }
 
     /// Returns the work that a request of a served version may cause.
@@ -211,6 +218,11 @@ impl Entry {
         body: Bytes,
         finish: impl FnOnce(Box<dyn AnyResponse>) -> T + Send + 'static,
     ) -> Result<Reply<T>, DecodeError> {
+        if body.len() > self.max_entries as usize {
+            let most = self.max_entries;
+            let limits = Limits { max_elements: most, max_numbers: most, ..Limits::KAFKA };
+            guard::check(ctx.api_key, ctx.api_version, &body, &limits)?;
+        }
         let charge = ctx.charge.clone();
         Ok(self.handler.serve_body(ctx, body)?.map(move |mut response| {
             if let Some(charge) = charge {
@@ -270,7 +282,11 @@ pub fn table(services: &Services) -> Table {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
     lines.extend(private_lines());
-    Table::of(lines, services)
+    let mut table = Table::of(lines, services);
+    let max_entries =
+        u32::try_from(services.config.memory.total.bytes / BUDGET_PER_ENTRY).unwrap_or(u32::MAX);
+    table.entries.values_mut().for_each(|entry| entry.max_entries = max_entries);
+    table
 }
 
 /// Ottla's own APIs, which ApiVersions lists only to Ottla.
