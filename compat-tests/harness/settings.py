@@ -22,9 +22,6 @@ OTTLA_BIN = Path(
     os.environ.get("OTTLA_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CHECKOUT / "target") / "release" / "ottla"
 )
 
-#: Debian's package with the kernel for virtual machines.
-KERNEL_PACKAGE = Path(os.environ.get("COMPAT_KERNEL") or CACHE / "kernel.deb")
-
 KAFKA_BROKER_VERSION = "4.4.0"
 KAFKA_TOOLS_VERSION = "4.3.1"
 

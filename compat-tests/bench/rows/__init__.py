@@ -53,7 +53,6 @@ GROUPS = {
     "network": network.outages,
     "tls": security.tls,
     "idle-tls": security.idle_tls,
-    "kernel-tls": security.kernel_tls,
     "acls": security.many_acls,
     "hostile": security.hostile_connections,
     "registry-off": schemas.off,

@@ -1,14 +1,11 @@
 """Rows of TLS, ACLs and hostile connections."""
 
 import statistics
-import tempfile
 import time
-from pathlib import Path
 
-from bench import client
 from bench.rows.node import idle_connections, warm_up
-from bench.run import TARGETS, Run, Single, say
-from harness.nodes import acls, vm
+from bench.run import Run, Single, say
+from harness.nodes import acls
 from harness.wire import hostile
 from harness.wire.connection import Connection
 
@@ -35,37 +32,6 @@ def idle_tls(run: Run) -> None:
         # The memory of a new process still changes.
         time.sleep(run.scaled(20))
         idle_connections(run, node, "idle TLS connections")
-
-
-def kernel_tls(run: Run) -> None:
-    """Measures Fetch with and without kTLS. QEMU emulates the processor, so only the ratio has a meaning."""
-    if run.target != TARGETS["ottla"]:
-        return
-    plain, offloaded = _emulated_fetch(run, False), _emulated_fetch(run, True)
-    run.record("emulated, TLS, consume 1 KiB without kTLS: CPU-s/GB", plain)
-    run.record("emulated, TLS, consume 1 KiB with kTLS: CPU-s/GB", offloaded)
-    run.record("emulated, TLS, consume 1 KiB with kTLS: CPU, times that without", offloaded / plain)
-
-
-def _emulated_fetch(run: Run, enabled: bool) -> float:
-    """Returns the CPU seconds per GB of the whole virtual machine."""
-    records = dict(topic="tls", size=1024, count=run.scaled(50_000))
-    suites, properties = {"SSL": "TLS_AES_256_GCM_SHA384"}, {"ottla.ssl.kernel.enable": str(enabled).lower()}
-    with tempfile.TemporaryDirectory(prefix="bench-") as directory:
-        broker, ca, addresses = vm.with_tls(Path(directory, "broker"), suites, properties)
-        consume = client.command("consume", dict(records, brokers=addresses["SSL"], ca=ca.certificate))
-        try:
-            client.result(client.command("produce", dict(records, brokers=broker.start().bootstrap, acks=1)))
-            # The first run warms up the emulator.
-            client.result(consume)
-            before = broker.busy_seconds()
-            size = client.result(consume)["bytes"]
-            used = broker.busy_seconds() - before
-            assert (broker.encrypted_connections() > 0) == enabled, "the kernel's TLS does not follow the setting"
-            return used / size * 1e9
-        finally:
-            if broker.alive():
-                broker.kill()
 
 
 def many_acls(run: Run) -> None:

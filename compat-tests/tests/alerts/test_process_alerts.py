@@ -51,7 +51,7 @@ def test_fires_when_clients_read_no_responses(new_broker, page, watch):
 
 
 def test_fires_when_requests_fill_their_memory(new_broker, page, watch):
-    """Two frames fill 71 % of the 8 MiB. They are too fast to be closed for 45 s."""
+    """Two frames fill 71 % of the 8 MiB. They stay open, because no other request waits for memory."""
     broker = new_broker(page | {"ottla.memory.bytes": 64 << 20}).start()
     prometheus, size = watch(broker), 2_990_000
     prometheus.until_silent("MemoryRunsOut")

@@ -170,11 +170,8 @@ def test_ends_a_search_when_its_connection_ends(start):
     assert topic["Partitions"][19]["Offset"] == -1, "the steps of a search come before the next request"
 
 
-@pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.explore, pytest.mark.timeout(900)])])
-def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
-    """No two offsets are the same, so each needs a look into a log. Even 80 groups make a large page."""
-    kinds = ("quotes", "stored") if groups > 80 else ()
-    broker = start(*kinds)
+def commit_distinct_offsets(broker, groups: int) -> None:
+    """Lets each group commit its own offset in 50 partitions."""
     name = create(broker, "wide", 50)
     with Connection(broker) as connection:
         connection.ask("FindCoordinator", 3, {"Key": "g"})
@@ -185,6 +182,14 @@ def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
             topics = [{"Name": name, "Partitions": [{"PartitionIndex": it, "CommittedOffset": n} for it in range(50)]}]
             commit = lambda: connection.ask("OffsetCommit", 8, {"GroupId": f"g{n}", "Topics": topics})["Topics"][0]
             until("the commit", lambda: not commit()["Partitions"][0]["ErrorCode"])
+
+
+@pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.explore, pytest.mark.timeout(900)])])
+def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
+    """No two offsets are the same, so each needs a look into a log. Even 80 groups make a large page."""
+    kinds = ("quotes", "stored") if groups > 80 else ()
+    broker = start(*kinds)
+    commit_distinct_offsets(broker, groups)
 
     def is_whole(page: str) -> bool:
         """On a busy machine, a report can come too late for its page."""
@@ -211,6 +216,28 @@ def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
             thread.submit(at_once, broker, ["/groups"] * 16)
             until("the offsets in the budget", lambda: used(broker) >= 12 << 20)
     until("the free memory", lambda: used(broker) == 0)
+
+
+@pytest.mark.explore
+@pytest.mark.timeout(900)
+@pytest.mark.root("creates a cgroup")
+def test_stays_within_its_container_after_many_pages(new_broker, memory_limit):
+    """The allocator keeps memory that pages and scrapes have freed, so their sum counts."""
+    own = {"ottla.http.address": f"127.0.0.1:{free_port()}", "offsets.topic.num.partitions": "1"}
+    broker = new_broker(browser.address() | own | {"share.coordinator.state.topic.num.partitions": "1"})
+    limit, kinds = memory_limit(broker, 320), ("quotes", "stored")
+    create(broker.start(), "jobs")
+    with Connection(broker) as connection:
+        for kind in kinds:
+            records.write(connection, kind, "jobs")
+    commit_distinct_offsets(broker, 2000)
+    before = limit.anonymous
+    of_records = [page.format(topic=kind) for page in records.PAGES[3:8:2] for kind in kinds]
+    for _ in range(5):
+        at_once(broker, ["/groups", "/", *of_records])
+        used(broker)
+    print(f"{(limit.anonymous - before) >> 20} MiB", end=" ")
+    assert limit.kills == 0 and limit.anonymous - before < 64 << 20, "exceeds the fifth that the parts leave free"
 
 
 def test_adds_under_100_mb_when_different_pages_run(start):

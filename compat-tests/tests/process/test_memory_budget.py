@@ -1,10 +1,12 @@
 """The memory budget follows a key or the cgroup. Beyond it, clients wait or are refused, and the node lives on."""
 
+import gzip
 import re
 import resource
 import socket
 import struct
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from threading import Barrier
@@ -16,9 +18,11 @@ from harness.checks import metrics
 from harness.clients.rdkafka import create_topic
 from harness.ports import free_port
 from harness.waiting import until
-from harness.wire import requests
-from harness.wire.connection import Connection
-from harness.wire.raw import build_batch, resealed, varint, written
+from harness.wire import idle_members, requests
+from harness.wire.connection import Connection, Request
+from harness.wire.groups import Client
+from harness.wire.raw import batches, build_batch, fetch_v4, resealed, varint, written
+from harness.wire.share import ShareGroup
 
 MIB = 1 << 20
 BROKER = 4
@@ -88,6 +92,86 @@ def test_serves_a_burst_of_producers_in_a_small_container(new_broker, memory_lim
     with ExitStack() as stack, ThreadPoolExecutor(producers) as pool:
         clients = [stack.enter_context(Connection(broker, 5 * settings.PATIENCE)) for _ in range(producers)]
         assert list(pool.map(produce, clients)) == [0] * producers
+    assert limit.kills == 0
+
+
+def test_finishes_slow_uploads_when_they_fill_the_memory(new_broker):
+    """Ten sites send 50 kB/s, and their batches need more than the 8 MiB for requests. Some have to wait."""
+    broker = new_broker({"ottla.memory.bytes": 64 * MIB}).start()
+    topic = create_topic(broker.bootstrap, "uploads")
+    request = requests.produce(8, topic, build_batch([bytes(900_000)]), Acks=1)
+    frame = request.frame()
+
+    def upload(_) -> int | None:
+        with Connection(broker) as client:
+            for at in range(0, 400_000, 12_500):
+                client.write(frame[at : at + 12_500])
+                time.sleep(0.25)
+            client.write(frame[400_000:])
+            response = client.receive()
+            return response and written(request.response(response, 1), topic)[0]
+
+    with ThreadPoolExecutor(10) as pool:
+        assert list(pool.map(upload, range(10))) == [0] * 10
+
+
+@IN_CGROUP
+def test_refuses_a_request_whose_entries_exceed_memory(new_broker, memory_limit):
+    broker = new_broker()
+    limit = memory_limit(broker, 128)
+    topic = create_topic(broker.start().bootstrap, "narrow")
+
+    def produce(partitions: int) -> Request:
+        head = struct.pack(">hhiih", -1, 1, 30_000, 1, len(topic)) + topic.encode() + struct.pack(">i", partitions)
+        return Request("Produce", 3, head + b"".join(struct.pack(">ii", index, -1) for index in range(partitions)))
+
+    with Connection(broker) as client:
+        client.send(produce(1_000_000))
+        assert client.closed()
+    assert limit.kills == 0
+    until("the reason", lambda: "array elements are too many" in broker.log)
+    with Connection(broker) as client:
+        assert len(client.ask(*produce(65_000))["Responses"][0]["PartitionResponses"]) == 65_000
+    assert limit.kills == 0
+
+
+def zeros(count: int) -> bytes:
+    """Returns a gzip batch with one record, which has a key and this many zeros."""
+    body = b"\0\0\0\x02k" + varint(count) + bytes(count) + b"\0"
+    return resealed(build_batch([b""], attributes=1)[:61] + gzip.compress(varint(len(body)) + body))
+
+
+@IN_CGROUP
+def test_delivers_a_queued_record_that_exceeds_memory(new_broker, memory_limit):
+    broker = new_broker(idle_members.SHARE_CONFIG | {"offsets.topic.num.partitions": "1"})
+    limit = memory_limit(broker, 128)
+    group = ShareGroup(Client(broker.start()), "workers", {"ottla.share.key.order.enable": "true"})
+    topic = group.client.create("jobs", 1)
+    with Connection(broker) as client:
+        assert written(client.ask(*requests.produce(8, topic, zeros(120 * MIB))), topic) == (0, 0)
+    with group.consumer(topic) as worker:
+        assert until("the record", worker.poll) == {0: 1}
+    assert limit.kills == 0
+
+
+@IN_CGROUP
+def test_stops_compaction_when_a_record_exceeds_memory(new_broker, memory_limit):
+    """A compacted topic would refuse the record, so the topic becomes compacted later."""
+    broker = new_broker({"log.cleaner.backoff.ms": 200})
+    limit = memory_limit(broker, 128)
+    topic = create_topic(broker.start().bootstrap, "table")
+    bomb = zeros(120 * MIB)
+    config = {"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
+    with Connection(broker) as client:
+        assert written(client.ask(*requests.produce(8, topic, bomb)), topic) == (0, 0)
+        client.ask(*requests.alter_configs(2, topic, config))
+
+        def has_stopped() -> bool:
+            client.ask(*requests.produce(8, topic, build_batch([b"v"], key=b"other")))
+            return f"cannot compact {topic}-0: a record decompresses to more than {16 * MIB} bytes" in broker.log
+
+        until("the end of the compaction", has_stopped)
+        assert batches(fetch_v4(client, topic, 0, 0)[1])[0].data[21:] == bomb[21:]
     assert limit.kills == 0
 
 

@@ -19,6 +19,9 @@ use tracing::{error, info, warn};
 
 use crate::{memory, open_files, schema_registry, security::Security};
 
+/// Kafka's default of `socket.send.buffer.bytes` and `socket.receive.buffer.bytes`.
+const DEFAULT_BUFFER: i32 = 102_400;
+
 /// The bound listeners of this process.
 pub(crate) struct AllBound {
     /// Listeners of the broker.
@@ -84,8 +87,8 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
     let sockets = &config.sockets;
     let send_buffer = buffer_size(sockets.send_buffer_bytes);
     let receive_buffer = buffer_size(sockets.receive_buffer_bytes);
-    // The end of a crowd frees the sizes of both buffers, so it would undo the operator's choice.
-    let is_free = send_buffer.is_none() && receive_buffer.is_none();
+    // The operator's choice of either size, including -1, replaces the limits of the budget.
+    let is_default = [sockets.send_buffer_bytes, sockets.receive_buffer_bytes] == [DEFAULT_BUFFER; 2];
     let idle = u64::try_from(config.connections.connections_max_idle_ms);
     Limits {
         request_max_bytes: usize::try_from(sockets.request_max_bytes).unwrap_or(defaults.request_max_bytes),
@@ -95,7 +98,7 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
         idle: idle.map_or(Duration::from_secs(100 * 365 * 86_400), Duration::from_millis),
         send_buffer,
         receive_buffer,
-        crowding: if is_free { memory::crowding(&config.memory) } else { None },
+        crowding: if is_default { memory::crowding(&config.memory) } else { None },
         backlog: backlog(sockets.listen_backlog_size),
         ..defaults
     }
@@ -111,7 +114,7 @@ pub(crate) fn controller_limits(config: &BrokerConfig) -> Limits {
 /// Returns the size of a socket's buffer, or `None` if the kernel chooses it for each connection. This is
 /// faster than a fixed size, so it also replaces Kafka's default of 100 KiB.
 fn buffer_size(configured: i32) -> Option<usize> {
-    usize::try_from(configured).ok().filter(|bytes| *bytes != 102_400)
+    usize::try_from(configured).ok().filter(|bytes| *bytes != DEFAULT_BUFFER as usize)
 }
 
 /// Returns the maximum number of connections that wait to be accepted. Replaces Kafka's default of 50 by the

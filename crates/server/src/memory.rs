@@ -15,11 +15,11 @@ const PER_WORKER: usize = 32 << 20;
 const PER_THREAD: usize = 512 << 10;
 /// Bytes of the budget for each connection. Further clients wait in the listen queue.
 const PER_CONNECTION: usize = 48 << 10;
-/// Bytes of the part for connections for each connection whose receive buffer the kernel may choose.
-const PER_FREE_SOCKET: usize = 256 << 10;
+/// Bytes of the part for connections for each of the first connections. Kafka's default is 200 KiB.
+const PER_FIRST_SOCKET: usize = 256 << 10;
 /// Number of small receive buffers that would fill the budget.
 const SMALL_SOCKETS: usize = 4096;
-/// Budget in bytes from which the kernel chooses all receive buffers.
+/// Budget in bytes from which the kernel chooses all socket buffers.
 const ROOMY: usize = 2 << 30;
 
 /// The owners of pools of free buffers.
@@ -50,11 +50,12 @@ pub(crate) fn max_connections(budget: &MemoryBudget) -> usize {
     budget.total.bytes / PER_CONNECTION
 }
 
-/// Returns the rule for receive buffers. `None` if there is enough memory.
+/// Returns the rule for socket buffers. `None` if there is enough memory.
 pub(crate) fn crowding(budget: &MemoryBudget) -> Option<Crowding> {
     (budget.total.bytes < ROOMY).then(|| Crowding {
-        connections: budget.of(MemoryPart::Connections) / PER_FREE_SOCKET,
-        receive_bytes: (budget.total.bytes / SMALL_SOCKETS).max(32 << 10),
+        connections: budget.of(MemoryPart::Connections) / PER_FIRST_SOCKET,
+        first_bytes: PER_FIRST_SOCKET,
+        further_bytes: (budget.total.bytes / SMALL_SOCKETS).clamp(32 << 10, PER_FIRST_SOCKET),
     })
 }
 

@@ -78,7 +78,6 @@ impl Layers {
             principal_rules: text("ssl.principal.mapping.rules").unwrap_or_default(),
             allow_dn_changes: flag("ssl.allow.dn.changes"),
             allow_san_changes: flag("ssl.allow.san.changes"),
-            kernel_may_encrypt: self.flag("ottla.ssl.kernel.enable"),
         })
     }
 }

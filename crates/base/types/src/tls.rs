@@ -84,6 +84,4 @@ pub struct TlsConfig {
     pub allow_dn_changes: bool,
     /// `ssl.allow.san.changes`.
     pub allow_san_changes: bool,
-    /// `ottla.ssl.kernel.enable`: true if the kernel may encrypt responses (kTLS).
-    pub kernel_may_encrypt: bool,
 }

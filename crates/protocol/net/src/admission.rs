@@ -17,17 +17,21 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::accept_rate::{AcceptRates, Arrivals};
 
+/// Other listeners leave one in this many of the process's connections to the exempt listener.
+const EXEMPT_SHARE: usize = 16;
+
 /// Connection limits: `max.connections`, also with a listener's prefix, `max.connections.per.ip` and its
 /// overrides.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConnectionLimits {
-    /// Maximum number of connections for which the process has file descriptors, on all listeners. Further
-    /// clients wait in the listen queue.
+    /// Maximum number of connections for which the process has file descriptors and memory, on all
+    /// listeners. Further clients wait in the listen queue.
     pub process_max: Option<usize>,
     /// `max.connections`: further clients wait in the listen queue.
     pub total: Option<usize>,
     /// Name of the listener to which `total` does not apply: the inter-broker listener, if clients use other
-    /// listeners. So clients cannot use up the connections that followers need.
+    /// listeners. It also has a share of `process_max` to itself. So clients cannot use up the connections
+    /// that followers need.
     pub exempt: Option<Arc<str>>,
     /// Maximum number of connections per listener. Further clients wait in its listen queue.
     pub per_listener: HashMap<Arc<str>, usize>,
@@ -150,7 +154,9 @@ impl Admission {
         let mut counts = self.counts.lock();
         let exempt = counts.limits.exempt.as_ref() == Some(listener);
         let is_full = |limit: Option<usize>| limit.is_some_and(|most| counts.total >= most);
-        if is_full(counts.limits.process_max) {
+        let leaves_share = !exempt && counts.limits.exempt.is_some();
+        let own_max = |most: usize| if leaves_share { most - most / EXEMPT_SHARE } else { most };
+        if is_full(counts.limits.process_max.map(own_max)) {
             let total = counts.total;
             drop(counts);
             self.report_full(listener, total);
@@ -278,6 +284,17 @@ mod tests {
             (0..4).map(|_| open_on(&admission, "B", 1)).collect::<Vec<_>>().iter().flatten().count(),
             1
         );
+    }
+
+    #[test]
+    fn keeps_room_for_brokers_at_the_limit_of_the_process() {
+        let limits = ConnectionLimits { process_max: Some(160), ..ConnectionLimits::default() };
+        let admission = Admission::new(ConnectionLimits { exempt: Some("B".into()), ..limits.clone() });
+        let fill = |listener| (0..200).filter_map(|_| open_on(&admission, listener, 1)).collect::<Vec<_>>();
+        let clients = fill("A");
+        assert_eq!((clients.len(), fill("B").len()), (150, 10));
+        admission.limit(limits);
+        assert_eq!(fill("A").len(), 10, "a single listener gets all");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Clients that send slowly or do not read: limits on their memory, while other clients are served.
 
+use futures::FutureExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::tests::*;
@@ -59,6 +60,29 @@ async fn closes_slow_senders_when_memory_is_low() {
 }
 
 #[tokio::test]
+async fn serves_a_client_that_waits_behind_many_stalled_ones() {
+    let limits = Limits { queued_max_bytes: 4 << 20, ..Limits::default() };
+    let world = world(limits, ConnectionLimits::default()).await;
+    // About ten of these frames get memory at a time. In order of arrival, the line would take two minutes.
+    let mut stalled = Vec::new();
+    for _ in 0..350 {
+        stalled.push(begin(&world, 350_000, 20_000).await);
+    }
+    sleep(Duration::from_secs(1)).await;
+    answered(&world, 350_000).await;
+}
+
+#[tokio::test]
+async fn keeps_a_stalled_sender_if_no_request_waits() {
+    let limits = Limits { queued_max_bytes: 1 << 20, ..Limits::default() };
+    let world = world(limits, ConnectionLimits::default()).await;
+    let mut client = begin(&world, 700_000, 200_000).await;
+    assert!(timeout(Duration::from_secs(7), closed(&mut client)).await.is_err());
+    client.write_all(&vec![0; 500_000]).await.expect("sent");
+    assert_eq!(receive(&mut client).await.len(), 700_000);
+}
+
+#[tokio::test]
 async fn accepts_a_slow_frame_while_memory_is_free() {
     let world = world(Limits::default(), ConnectionLimits::default()).await;
     let mut client = begin(&world, 60_000, 20_000).await;
@@ -103,6 +127,8 @@ async fn closes_a_client_that_does_not_read_when_memory_is_low() {
     let plenty = timeout(Duration::from_millis(500), transport.write(frame(), limits)).await;
     assert!(plenty.is_err(), "gave up although memory was free");
     let _held = memory.try_reserve(800 << 10).expect("the memory is free");
+    let mut waiter = Box::pin(memory.reserve_read(false));
+    assert!(waiter.as_mut().now_or_never().is_none());
     let scarce = timeout(HANGS, transport.write(frame(), limits)).await;
     let error = scarce.expect("gives up soon").expect_err("fails, because the client does not read");
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
@@ -221,15 +247,13 @@ async fn closes_clients_that_take_too_long_to_log_in() {
 
 #[tokio::test]
 async fn serves_other_frames_when_oversized_ones_stall() {
-    use futures::FutureExt as _;
-
     let memory = Memory::new(BufferPool::new(0), 256 << 20);
     let [mut first, mut second, mut small, all] =
         [0, 0, 0, usize::MAX].map(|bytes| memory.try_reserve(bytes).expect("the memory is free"));
-    assert_eq!(memory.extend(&mut first, 1 << 20, 30 << 20, &[]).now_or_never(), Some(Some(())));
-    let mut waiting = Box::pin(memory.extend(&mut second, 1 << 20, 30 << 20, &[]));
+    assert_eq!(memory.extend(&mut first, 1 << 20, 30 << 20, &[], false).now_or_never(), Some(()));
+    let mut waiting = Box::pin(memory.extend(&mut second, 1 << 20, 30 << 20, &[], false));
     assert_eq!(waiting.as_mut().now_or_never(), None, "one oversized frame at a time");
-    assert_eq!(memory.extend(&mut small, 1 << 20, 1 << 20, &[]).now_or_never(), Some(Some(())));
+    assert_eq!(memory.extend(&mut small, 1 << 20, 1 << 20, &[], false).now_or_never(), Some(()));
     assert!(memory.is_scarce());
     drop(all);
     assert!(!memory.is_scarce());

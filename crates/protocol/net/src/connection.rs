@@ -409,7 +409,7 @@ impl<'a> ActiveConnection<'a> {
             () = self.transport.left(), if ends_at_once => return Err(End::Peer),
             Some(answer) = self.answers.next(), if !self.answers.is_empty() => {
                 if unfinished {
-                    self.reader.waited(since.elapsed(), &self.shared.memory);
+                    self.reader.waited(since.elapsed());
                 }
                 self.send_ready(answer).await?;
                 self.active = Instant::now();
@@ -444,13 +444,14 @@ impl<'a> ActiveConnection<'a> {
         let is_paused = self.paused.is_some_and(|end| end > now);
         // The next requests of this client may have arrived with the last one, and would hold their memory
         // for the whole pause.
-        if is_paused && self.answers.is_empty() && self.holds_requests() && self.shared.memory.is_scarce() {
+        if is_paused && self.answers.is_empty() && self.holds_requests() && self.shared.memory.has_waiters() {
             return Err(End::Stalled);
         }
         if unfinished {
-            self.reader.waited(now - since, &self.shared.memory);
+            self.reader.waited(now - since);
             // Check the speed even if bytes have just come. A single byte now and then is no progress.
-            if self.shared.memory.is_scarce() && self.reader.is_slow(self.transport.unread()) {
+            if self.shared.memory.has_waiters() && self.reader.is_stalled(self.transport.unread()) {
+                self.shared.memory.note_stalled();
                 return Err(End::Stalled);
             }
         }

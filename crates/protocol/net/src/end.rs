@@ -14,7 +14,7 @@ pub(crate) enum End {
     Idle,
     /// The service refused a request.
     Refused,
-    /// A request arrived too slowly while memory was low.
+    /// A request held memory without progress while other requests waited for it.
     Stalled,
     /// A request announced `size` bytes, which is more than `socket.request.max.bytes`.
     TooLarge { size: i64, limit: usize },
@@ -28,7 +28,7 @@ pub(crate) enum End {
     Handshake(String),
     /// The process is shutting down.
     Drained,
-    /// The socket failed, or a frame was invalid or got no memory.
+    /// The socket failed, or a frame was invalid.
     Failed(FrameError),
 }
 
@@ -60,10 +60,10 @@ impl End {
                 remedy_for_size(*size)
             ),
             Self::Stalled if memory.warns_about(peer) => {
-                warn!("Closing connection with {peer}: memory is low, and its request arrives too slowly");
+                warn!("Closing connection with {peer}: its request has stalled, and others wait for memory");
             }
             Self::Stalled => {
-                debug!("Connection with {peer} closed: memory is low, and its request arrives too slowly");
+                debug!("Connection with {peer} closed: its request has stalled, and others wait for memory");
             }
             Self::Unread => info!(
                 "Closing connection with {peer}: memory for responses is low, and the client does not take its \

@@ -15,11 +15,18 @@ use crate::{
     transport::Transport,
 };
 
-/// Minimum speed at which a frame must arrive, in bytes per second of waiting. If memory is low, connections
-/// of slower senders are closed.
-const MIN_SPEED: u64 = 64 << 10;
-/// Waiting time before the speed of a frame is judged.
+/// Longest single wait for the rest of a frame. If a wait takes longer, this node has not run itself, and
+/// the excess does not count against the sender.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(2);
+/// Total waiting time up to which a sender is fast. Its frames then need not wait behind slow uploads.
+const FAST_MAX: Duration = Duration::from_millis(100);
+/// Minimum bytes that count as progress. A single byte now and then does not.
+const PROGRESS_MIN: usize = 4 << 10;
+/// Waiting time without progress after which a sender is stalled.
+const QUIET_MAX: Duration = Duration::from_secs(4);
+/// Total waiting time after which a sender is stalled despite progress. This is the default request timeout
+/// of Kafka's clients.
+const WAITED_MAX: Duration = Duration::from_secs(30);
 /// Minimum bytes per read outside the budget. Of a large frame, the rest stays in the kernel.
 const FIRST_READ: usize = 1 << 10;
 
@@ -46,8 +53,39 @@ pub(crate) struct FrameReader {
     /// Share of the memory budget for `head`, if `head` is long.
     head_permit: Option<OwnedSemaphorePermit>,
     partial: Option<Box<Partial>>,
-    /// Total time of waiting for the rest of the current frame.
+    progress: Progress,
+}
+
+/// Measures how long the current frame has waited for its sender. Waits for memory do not count.
+#[derive(Default)]
+struct Progress {
     waited: Duration,
+    /// Part of `waited` since the last progress.
+    quiet: Duration,
+    /// Bytes of the frame that were read at the last progress.
+    read: usize,
+}
+
+impl Progress {
+    /// Adds a wait that began when `read` bytes of the frame had been read.
+    fn add_wait(&mut self, time: Duration, read: usize) {
+        if read >= self.read + PROGRESS_MIN {
+            self.read = read;
+            self.quiet = Duration::ZERO;
+        }
+        let time = time.min(SLOW_AFTER);
+        self.waited += time;
+        self.quiet += time;
+    }
+
+    fn is_fast(&self) -> bool {
+        self.waited <= FAST_MAX
+    }
+
+    /// True if the sender is stalled. `arrived` includes the bytes that wait in the kernel.
+    fn is_stalled(&self, arrived: usize) -> bool {
+        self.waited >= WAITED_MAX || (self.quiet >= QUIET_MAX && arrived < self.read + PROGRESS_MIN)
+    }
 }
 
 /// Reason why a connection cannot continue.
@@ -57,8 +95,6 @@ pub(crate) enum FrameError {
     Closed,
     #[error("invalid receive (size = {0} larger than or out of the limit of {1})")]
     Size(i64, usize),
-    #[error("no memory for the rest of a request, because slow senders hold it: find them in this log")]
-    Scarce,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -70,13 +106,9 @@ impl FrameReader {
     }
 
     /// Adds time that the connection waited for the rest of the current frame.
-    pub(crate) fn waited(&mut self, time: Duration, memory: &Memory) {
-        self.waited += time;
-        if let Some(partial) = &self.partial
-            && self.waited >= SLOW_AFTER
-        {
-            memory.note_slow(&partial.permit);
-        }
+    pub(crate) fn waited(&mut self, time: Duration) {
+        let read = self.partial.as_ref().map_or(0, |partial| partial.filled);
+        self.progress.add_wait(time, read);
     }
 
     /// Returns the bytes of the budget that the current frame holds.
@@ -89,7 +121,7 @@ impl FrameReader {
     /// of the current frame. A quarter of a fixed receive buffer is the maximum, so that the client can go
     /// on. After two seconds of waiting, any byte counts.
     pub(crate) fn missing(&self, receive_buffer: Option<usize>) -> usize {
-        if self.waited >= SLOW_AFTER {
+        if self.progress.waited >= SLOW_AFTER {
             return 1;
         }
         let missing = match (&self.partial, self.head.first_chunk::<4>()) {
@@ -102,13 +134,12 @@ impl FrameReader {
         missing.min(receive_buffer.map_or(usize::MAX, |size| size / 4)).max(1)
     }
 
-    /// True if the current frame arrives so slowly that other connections should get its memory. `unread` is
-    /// the number of bytes that arrived since the last read.
-    pub(crate) fn is_slow(&self, unread: usize) -> bool {
-        let read = self.partial.as_ref().map_or(self.head.len(), |partial| partial.filled);
-        let arrived = read + unread;
-        self.waited >= SLOW_AFTER
-            && (arrived as u128) * 1000 < self.waited.as_millis() * u128::from(MIN_SPEED)
+    /// True if the current frame holds memory, and its sender is stalled. `unread` is the number of bytes
+    /// that arrived since the last read.
+    pub(crate) fn is_stalled(&self, unread: usize) -> bool {
+        let Some(partial) = &self.partial else { return false };
+        let arrived = partial.filled + unread;
+        arrived < partial.len && self.progress.is_stalled(arrived)
     }
 
     /// Reads the available bytes once, and appends the completed frames to `out`. If the connection
@@ -122,14 +153,13 @@ impl FrameReader {
         out: &mut VecDeque<Arrived>,
     ) -> Result<(), FrameError> {
         if let Some(partial) = &mut self.partial {
-            partial.make_room(transport, memory).await?;
+            partial.make_room(transport, memory, self.progress.is_fast()).await;
             let end = partial.buf.capacity().min(partial.len);
             let n = read_some(transport, &mut partial.buf.as_mut()[partial.filled..end])?;
             partial.filled += n;
             if partial.filled == partial.len {
                 let done = self.partial.take().expect("it was there");
-                memory.note_finished(&done.permit);
-                self.waited = Duration::ZERO;
+                self.progress = Progress::default();
                 out.push_back(Arrived { frame: done.buf.freeze(done.len), permit: done.permit });
             }
             return Ok(());
@@ -138,7 +168,8 @@ impl FrameReader {
         if let Some(len) = announced
             && self.needs_buffer(len, transport, memory)
         {
-            return self.begin_partial(len, transport, memory).await;
+            self.begin_partial(len, transport, memory).await;
+            return Ok(());
         }
         // The permit is held only during this call. So a connection that waits for its turn holds almost no
         // memory.
@@ -158,7 +189,7 @@ impl FrameReader {
                 None => memory.nothing(),
             };
             out.push_back(Arrived { frame: copy_out(frame, &memory.pool), permit });
-            self.waited = Duration::ZERO;
+            self.progress = Progress::default();
             data = &data[4 + len..];
         }
         if let Some(permit) = permit
@@ -178,20 +209,14 @@ impl FrameReader {
     }
 
     /// Waits for memory, and moves `head` into the buffer of its frame of `len` bytes.
-    async fn begin_partial(
-        &mut self,
-        len: usize,
-        transport: &Transport,
-        memory: &Memory,
-    ) -> Result<(), FrameError> {
+    async fn begin_partial(&mut self, len: usize, transport: &Transport, memory: &Memory) {
         let data = &self.head[4..];
         let size = memory.buffer_size(transport.unread(), data.len(), len);
         let held = self.head_permit.get_or_insert_with(|| memory.nothing());
-        memory.extend(held, size, len, data).await.ok_or(FrameError::Scarce)?;
+        memory.extend(held, size, len, data, self.progress.is_fast()).await;
         let permit = self.head_permit.take().expect("it was just extended");
         self.partial = Some(Box::new(Partial::begin(data, len, size, permit, memory)));
         self.head = Vec::new();
-        Ok(())
     }
 
     /// Keeps the long start of a frame until the rest arrives. `permit` covers the whole read.
@@ -237,16 +262,15 @@ impl Partial {
         Self { buf, filled: data.len(), len, permit }
     }
 
-    async fn make_room(&mut self, transport: &Transport, memory: &Memory) -> Result<(), FrameError> {
+    async fn make_room(&mut self, transport: &Transport, memory: &Memory, is_fast: bool) {
         if self.filled < self.buf.capacity() {
-            return Ok(());
+            return;
         }
         let size = memory.buffer_size(transport.unread(), self.filled, self.len);
-        memory.extend(&mut self.permit, size, self.len, self.buf.as_ref()).await.ok_or(FrameError::Scarce)?;
+        memory.extend(&mut self.permit, size, self.len, self.buf.as_ref(), is_fast).await;
         let mut larger = memory.pool.take(size);
         larger.as_mut()[..self.filled].copy_from_slice(&self.buf.as_ref()[..self.filled]);
         self.buf = larger;
-        Ok(())
     }
 }
 
@@ -265,5 +289,32 @@ fn read_some(transport: &Transport, buf: &mut [u8]) -> Result<usize, FrameError>
         Ok(n) => Ok(n),
         Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(0),
         Err(e) => Err(e.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the second in which a sender of `rate` bytes per second counts as stalled.
+    fn stalled_after(rate: usize) -> Option<usize> {
+        let mut progress = Progress::default();
+        (1..100).find(|second| {
+            progress.add_wait(Duration::from_secs(1), 20_000 + (second - 1) * rate);
+            progress.is_stalled(20_000 + second * rate)
+        })
+    }
+
+    #[test]
+    fn lets_a_slow_sender_go_on_until_clients_time_out() {
+        assert_eq!([0, 1, 1000].map(stalled_after), [Some(4); 3]);
+        assert_eq!([1100, 5000, 50_000].map(stalled_after), [Some(30); 3]);
+    }
+
+    #[test]
+    fn does_not_count_a_pause_of_the_node_against_a_sender() {
+        let mut progress = Progress::default();
+        progress.add_wait(Duration::from_secs(60), 20_000);
+        assert!(!progress.is_stalled(20_000));
     }
 }

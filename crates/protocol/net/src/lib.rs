@@ -22,11 +22,11 @@ mod outbox;
 mod pacing;
 pub mod peer;
 mod pool;
-mod receive_buffers;
 mod response_memory;
 mod server;
 mod service;
 mod shared;
+mod socket_buffers;
 mod tls;
 mod transport;
 pub mod writers;
@@ -37,9 +37,9 @@ pub use frame::{Frame, Part};
 pub use listener::{Bound, ListenError, Listener, bind};
 pub use ottla_config::SecurityProtocol;
 pub use pool::BufferPool;
-pub use receive_buffers::Crowding;
 pub use server::Server;
 pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome, SendMeter, Work};
+pub use socket_buffers::Crowding;
 
 #[cfg(any(test, feature = "conversation"))]
 pub use tls::conversation;

@@ -20,7 +20,6 @@ use crate::{
     connection,
     end::End,
     pacing::{self, Remote},
-    receive_buffers::ReceiveBuffers,
     shared::{ServerState, drain_begins},
     transport::Transport,
 };
@@ -181,10 +180,9 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
 pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Arc<Admission>) {
     let mut draining = shared.draining.clone();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
-    let mut buffers = ReceiveBuffers::default();
     loop {
         if let Some(crowding) = shared.limits.crowding {
-            buffers.adjust(&bound.listener, crowding, admission.total());
+            crowding.apply(&bound.listener, admission.total());
         }
         let next = async {
             let room = admission.room(&bound.name).await;

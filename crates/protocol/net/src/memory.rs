@@ -3,30 +3,22 @@
 //!
 //! No wait for it can deadlock. A frame that holds memory and needs more gets its whole length from a
 //! reserve. Requests that wait for others can hold all memory, so those others have their own ways in.
+//! A connection is never closed because it waits. Instead, stalled senders that hold memory are closed.
 
-use std::{
-    convert::Infallible,
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use ottla_codec::api::FETCH;
 use ottla_types::WarningLimit;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, sleep},
 };
 use tracing::warn;
 
 use crate::pool::{BufferPool, POOLED_MIN};
 
-/// Longest time that a half-read frame waits for memory while only slow senders use the reserve. Its
-/// connection is closed then. Otherwise thousands of stalled senders would be found only one after the other.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(12);
+/// Ratio of a frame's waiting time to its delay in rejoining the line after a stalled sender was closed.
+const REJOIN_RATIO: u32 = 16;
 /// Time after which the log names a client that waits for memory.
 const LONG_WAIT: Duration = Duration::from_secs(5);
 /// Maximum bytes per read.
@@ -61,9 +53,12 @@ pub(crate) struct Memory {
     /// otherwise wait until a whole burst of large requests has reached the disk.
     medium: Reserve,
     /// Replaces `finishing` for larger frames. As in Kafka, one such frame at a time may exceed the budget.
+    /// Fast senders may use it, too, because slow ones can keep `budget` and `finishing` for many seconds.
     oversized: Reserve,
     /// Further budget for unfinished TLS handshakes. So they take nothing from requests.
     handshakes: Reserve,
+    /// Has one receiver for each connection that waits for memory. Changes when a stalled sender is closed.
+    waiters: watch::Sender<()>,
     /// Admits warnings about ten clients, and then none for a minute.
     warnings: WarningLimit<10, 60_000>,
     /// Start of the clock for `warnings`.
@@ -74,36 +69,21 @@ pub(crate) struct Memory {
 struct Reserve {
     free: Arc<Semaphore>,
     total: usize,
-    /// Number of frames that were finished with this memory.
-    finished: AtomicU64,
-    /// Number of times that a slow sender was seen with this memory.
-    slow: AtomicU64,
 }
 
 impl Reserve {
     fn new(total: usize) -> Self {
-        let free = Arc::new(Semaphore::new(total));
-        Self { free, total, finished: AtomicU64::new(0), slow: AtomicU64::new(0) }
+        Self { free: Arc::new(Semaphore::new(total)), total }
+    }
+
+    /// Waits for `bytes` bytes, which must not exceed the total.
+    async fn take(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let permits = u32::try_from(bytes).expect("the total fits");
+        self.free.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 
     fn used(&self) -> usize {
         self.total - self.free.available_permits()
-    }
-
-    /// Waits until slow senders have kept this reserve from finishing a frame for [`MEMORY_TIMEOUT`]. If
-    /// complete requests hold this reserve, this node is slow itself, and clients go on waiting.
-    async fn stalled(&self) {
-        let Self { finished, slow, .. } = self;
-        loop {
-            let finished_before = finished.load(Ordering::Relaxed);
-            let slow_before = slow.load(Ordering::Relaxed);
-            sleep(MEMORY_TIMEOUT).await;
-            if finished.load(Ordering::Relaxed) == finished_before
-                && slow.load(Ordering::Relaxed) > slow_before
-            {
-                return;
-            }
-        }
     }
 }
 
@@ -121,6 +101,7 @@ impl Memory {
             medium: Reserve::new(sixteenth / 2),
             oversized: Reserve::new(2 * sixteenth),
             handshakes: Reserve::new(2 * sixteenth),
+            waiters: watch::Sender::new(()),
             warnings: WarningLimit::default(),
             since: Instant::now(),
         }
@@ -167,18 +148,23 @@ impl Memory {
     }
 
     /// Extends the reservation of a frame of `len` bytes to at least `size` bytes. `start` has the first
-    /// bytes of the frame. Returns `None` after [`MEMORY_TIMEOUT`] without progress.
+    /// bytes of the frame. The sender `is_fast` if it has hardly kept this node waiting.
     pub(crate) async fn extend(
         &self,
         held: &mut OwnedSemaphorePermit,
         size: usize,
         len: usize,
         start: &[u8],
-    ) -> Option<()> {
-        if self.reserve_of(held).is_some() {
-            return Some(());
+        is_fast: bool,
+    ) {
+        // A reservation from a reserve covers the whole frame.
+        if !Arc::ptr_eq(held.semaphore(), &self.budget) {
+            return;
         }
         let more = size.min(self.total).saturating_sub(held.num_permits());
+        if let Some(permit) = self.try_reserve(more) {
+            return held.merge(permit);
+        }
         let (reserve, whole) = if start.starts_with(&FETCH.to_be_bytes()) && len <= self.fetches.total / 2 {
             (&self.fetches, len)
         } else if len <= MEDIUM_MAX.min(self.medium.total / 2) {
@@ -189,37 +175,36 @@ impl Memory {
             // An oversized frame does not ask for all permits, because long polls keep a few of them.
             (&self.oversized, self.oversized.total / 4 * 3)
         };
-        let finishing = async { reserve.free.clone().acquire_many_owned(self.permits(whole)).await };
-        tokio::select! {
-            biased;
-            permit = self.reserve(more) => held.merge(permit),
-            permit = finishing => *held = permit.expect("the semaphore is never closed"),
-            () = reserve.stalled() => return None,
+        let may_overtake = is_fast && std::ptr::eq(reserve, &self.finishing);
+        let since = Instant::now();
+        let mut stalls = self.waiters.subscribe();
+        loop {
+            tokio::select! {
+                biased;
+                _ = stalls.changed() => {}
+                permit = self.reserve(more) => return held.merge(permit),
+                permit = reserve.take(whole) => return *held = permit,
+                permit = self.oversized.take(whole), if may_overtake => return *held = permit,
+            }
+            // The line may hold thousands of stalled senders, and finding one takes seconds. So all frames
+            // leave the line, and the newest ones return first.
+            sleep(since.elapsed() / REJOIN_RATIO).await;
+            stalls.mark_unchanged();
         }
-        Some(())
     }
 
     fn finished_max(&self) -> usize {
         FINISHED_MAX.min(self.finishing.total / 2)
     }
 
-    fn reserve_of(&self, held: &OwnedSemaphorePermit) -> Option<&Reserve> {
-        let reserves = [&self.finishing, &self.fetches, &self.medium, &self.oversized];
-        reserves.into_iter().find(|reserve| Arc::ptr_eq(held.semaphore(), &reserve.free))
+    /// True if a connection waits for memory. Only then does it help to close one that makes no progress.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiters.receiver_count() > 0
     }
 
-    /// Notes that the frame with this reservation is complete.
-    pub(crate) fn note_finished(&self, held: &OwnedSemaphorePermit) {
-        if let Some(reserve) = self.reserve_of(held) {
-            reserve.finished.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Notes that the frame with this reservation has long waited for its sender.
-    pub(crate) fn note_slow(&self, held: &OwnedSemaphorePermit) {
-        if let Some(reserve) = self.reserve_of(held) {
-            reserve.slow.fetch_add(1, Ordering::Relaxed);
-        }
+    /// Reverses the line of waiting frames. Call it before a stalled sender's memory is released.
+    pub(crate) fn note_stalled(&self) {
+        self.waiters.send_replace(());
     }
 
     /// Returns a reservation of no bytes.
@@ -240,12 +225,15 @@ impl Memory {
     /// `None` instead of waiting.
     pub(crate) async fn reserve_read(&self, may_borrow: bool) -> Option<OwnedSemaphorePermit> {
         match self.try_reserve(READ) {
-            None if !may_borrow => Some(self.reserve(READ).await),
+            None if !may_borrow => {
+                let _waiter = self.waiters.subscribe();
+                Some(self.reserve(READ).await)
+            }
             reserved => reserved,
         }
     }
 
-    /// True if little memory is left. Connections that hold memory without progress must then be closed.
+    /// True if little memory is left.
     pub(crate) fn is_scarce(&self) -> bool {
         // A frame that waits for a reserve also waits for the budget, and so empties it.
         self.budget.available_permits() < self.total / 4

@@ -56,26 +56,43 @@ async fn serves_a_medium_request_when_large_ones_wait_in_line() {
     let memory = Memory::new(BufferPool::new(0), 16 << 20);
     let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
     let mut large = [(); 10].map(|()| memory.nothing());
-    let line = large.iter_mut().map(|held| memory.extend(held, 1 << 20, 1 << 20, &[]));
+    let line = large.iter_mut().map(|held| memory.extend(held, 1 << 20, 1 << 20, &[], false));
     let mut line = futures::future::join_all(line);
     assert_eq!((&mut line).now_or_never(), None);
-    assert_eq!(memory.extend(&mut memory.nothing(), 200_000, 200_000, &[]).now_or_never(), Some(Some(())));
+    assert_eq!(memory.extend(&mut memory.nothing(), 200_000, 200_000, &[], false).now_or_never(), Some(()));
+}
+
+#[tokio::test]
+async fn serves_a_fast_sender_when_slow_ones_wait_in_line() {
+    let memory = Memory::new(BufferPool::new(0), 16 << 20);
+    let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
+    let mut slow = [(); 10].map(|()| memory.nothing());
+    let line = slow.iter_mut().map(|held| memory.extend(held, 1 << 20, 1 << 20, &[], false));
+    let mut line = futures::future::join_all(line);
+    assert_eq!((&mut line).now_or_never(), None);
+    assert_eq!(memory.extend(&mut memory.nothing(), 1 << 20, 1 << 20, &[], true).now_or_never(), Some(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn gives_up_only_when_slow_senders_hold_the_reserve() {
+async fn serves_the_newest_frame_after_a_stalled_one_ends() {
     let memory = Memory::new(BufferPool::new(0), 16 << 20);
     let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
-    let [mut first, mut second, mut third, mut fourth] = [(); 4].map(|()| memory.nothing());
-    for held in [&mut first, &mut second, &mut third] {
-        assert_eq!(memory.extend(held, 1 << 20, 1 << 20, &[]).now_or_never(), Some(Some(())));
+    let [mut stalled, mut second, mut third, mut old, mut new] = [(); 5].map(|()| memory.nothing());
+    for held in [&mut stalled, &mut second, &mut third] {
+        assert_eq!(memory.extend(held, 1 << 20, 1 << 20, &[], false).now_or_never(), Some(()));
     }
-    let mut waiting = Box::pin(memory.extend(&mut fourth, 1 << 20, 1 << 20, &[]));
-    assert!(timeout(HANGS, &mut waiting).await.is_err(), "gave up although only the node is slow");
-    memory.note_slow(&first);
-    // The progress of another reserve does not help this frame.
-    let mut medium = memory.nothing();
-    assert_eq!(memory.extend(&mut medium, 20_000, 20_000, &[]).await, Some(()));
-    memory.note_finished(&medium);
-    assert_eq!(timeout(HANGS, &mut waiting).await, Ok(None));
+    assert!(!memory.has_waiters());
+    let mut old = Box::pin(memory.extend(&mut old, 1 << 20, 1 << 20, &[], false));
+    assert!(timeout(HANGS, &mut old).await.is_err());
+    let mut new = Box::pin(memory.extend(&mut new, 1 << 20, 1 << 20, &[], false));
+    assert!(timeout(Duration::from_secs(1), &mut new).await.is_err());
+    assert!(memory.has_waiters());
+    memory.note_stalled();
+    drop(stalled);
+    tokio::select! {
+        () = &mut old => panic!("served the line in order of arrival"),
+        () = new => {}
+    }
+    drop(second);
+    timeout(HANGS, old).await.expect("the old frame has rejoined the line");
 }

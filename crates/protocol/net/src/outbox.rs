@@ -30,7 +30,7 @@ use crate::{
 /// Size in bytes at which collected responses are written. The responses to one read then cost one system
 /// call and wake the client once.
 const GATHERED: usize = 64 << 10;
-/// Longest time that a client may leave responses unread while memory is low, if its requests hold some.
+/// Longest time that a client may leave responses unread if its requests hold memory that others wait for.
 const UNREAD_SCARCE: Duration = Duration::from_secs(10);
 
 /// A response, with the resources that are released after it was sent.

@@ -186,7 +186,7 @@ pub struct Limits {
     pub send_buffer: Option<usize>,
     /// `socket.receive.buffer.bytes`; `None` lets the kernel decide.
     pub receive_buffer: Option<usize>,
-    /// Smaller receive buffers for many connections. `None` if all get the same.
+    /// Limits of socket buffers on a node with little memory. `None` if only the two sizes above apply.
     pub crowding: Option<Crowding>,
     /// `socket.listen.backlog.size`.
     pub backlog: u32,

@@ -1,14 +1,12 @@
 //! TLS: the settings of a listener, and of connections to the same listener on other nodes.
 //!
 //! `ottla-tls` makes them from the files that this module reads and watches. `session` encrypts and
-//! decrypts the bytes of a client's connection. `offload` replaces rustls in a session when the kernel
-//! encrypts.
+//! decrypts the bytes of a client's connection.
 
 #[cfg(any(test, feature = "conversation"))]
 pub mod conversation;
 mod decrypted;
 mod files;
-pub(crate) mod offload;
 pub(crate) mod session;
 mod trial;
 

@@ -1,7 +1,7 @@
 //! Reads and writes the bytes of one connection, including file ranges.
 //!
-//! The kernel sends file ranges without a copy. With TLS, it does so only if it can encrypt (kTLS). Otherwise
-//! the ranges are read into pooled buffers and encrypted there.
+//! The kernel sends file ranges without a copy. With TLS, the ranges are read into pooled buffers and
+//! encrypted there.
 
 use std::{fs::File, io, io::IoSlice, sync::Arc, time::Duration};
 
@@ -25,8 +25,6 @@ use encrypted::Encrypted;
 
 mod encrypted;
 mod handshake;
-mod kernel;
-mod offloaded;
 mod option;
 mod threshold;
 
@@ -40,7 +38,7 @@ const UNREAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct WriteLimits<'a> {
     /// Longest time without progress.
     pub(crate) idle: Duration,
-    /// Longest time without progress while memory is low.
+    /// Longest time without progress while other connections wait for memory.
     pub(crate) scarce: Duration,
     /// The memory that may be low.
     pub(crate) memory: &'a Memory,
@@ -139,7 +137,7 @@ impl Transport {
                 return writable;
             }
             let quiet = began.elapsed();
-            if quiet >= limits.idle || (quiet >= limits.scarce && limits.memory.is_scarce()) {
+            if quiet >= limits.idle || (quiet >= limits.scarce && limits.memory.has_waiters()) {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read its answers"));
             }
         }
@@ -149,12 +147,7 @@ impl Transport {
     pub(crate) async fn write(&self, frame: Frame, limits: WriteLimits<'_>) -> io::Result<()> {
         let mut parts = frame.0;
         if let Some(encrypted) = &self.encrypted {
-            if !encrypted.is_offloaded() {
-                let gains = parts.iter().any(is_long_range);
-                self.write_encrypted(encrypted, &mut parts, limits).await?;
-                return if gains { encrypted.offload(&self.stream) } else { Ok(()) };
-            }
-            self.renew_key(encrypted, &parts, limits).await?;
+            return self.write_encrypted(encrypted, &mut parts, limits).await;
         }
         // Send file ranges in the same packets as the bytes around them. Every further packet would wake the
         // peer.

@@ -105,7 +105,6 @@ impl Settings {
         let builder = builder.with_protocol_versions(&self.versions).map_err(unusable)?;
         let mut server =
             builder.with_client_cert_verifier(self.client_verifier(lists)?).with_cert_resolver(keys);
-        server.enable_secret_extraction = self.config.kernel_may_encrypt;
         // A resumed session has no check of certificates, so it would outlast an expired list.
         if !lists.is_empty() && self.config.client_auth != ClientAuth::None {
             server.session_storage = Arc::new(NoServerSessionStorage {});

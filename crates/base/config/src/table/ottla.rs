@@ -59,7 +59,7 @@ keys! { OTTLA: Broker;
     done "ottla.metrics.groups.max.bytes": Long = "8388608", AtLeast(0), Low, ReadOnly;
         "Maximum bytes of /metrics for the topics and partitions of groups. Further groups show only their total lag."
     done "ottla.producer.id.expiration.min.ms": Long = "900000", AtLeast(1), Medium, ReadOnly;
-        "Time that an idle producer id is kept even if the memory for producers is over half full. It must exceed the delivery timeout of all producers."
+        "Time that an idle producer id is kept even if the memory for the state of clients is short. It must exceed the delivery timeout of all producers."
     done "ottla.remote.backup.interval.ms": Long = "60000", BetweenOr(1, 86_400_000, -1), Medium, ReadOnly;
         "Tiered: interval of the uploads of topics, configs, ACLs, users, group offsets and compacted topics, which a restore needs; -1 turns them off."
     done "ottla.remote.cache.bytes": Long = "268435456", AtLeast(1), Medium, ClusterWide;
@@ -84,8 +84,6 @@ keys! { OTTLA: Broker;
         "Schema registry: uses TLS, with the ssl.* keys. Keys with the prefix listener.name.registry. override them."
     done "ottla.ssl.crl.location": List = "", Any, Medium, PerBroker;
         "Files with certificate revocation lists, in PEM or DER. Clients and nodes are refused if a certificate is revoked, or if a CA has no current list."
-    done "ottla.ssl.kernel.enable": Boolean = "true", Any, Low, ReadOnly;
-        "Lets the kernel encrypt responses to consumers and followers if it can (kTLS), so that Fetch uses sendfile with TLS 1.3."
     done "ottla.tail.cache.bytes": Long = "33554432", AtLeast(0), Medium, ReadOnly;
         "Maximum memory per log directory for the newest records, which are served from it; grows only as readers need it."
     done "ottla.unclean.recovery.timeout.ms": Long = "300000", AtLeast(0), Medium, ReadOnly;

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use rustls::{
-    ContentType, ProtocolVersion, SupportedCipherSuite,
+    ConnectionTrafficSecrets, ContentType, ProtocolVersion, SupportedCipherSuite,
     crypto::cipher::{InboundOpaqueMessage, MessageDecrypter, MessageEncrypter, OutboundPlainMessage},
     pki_types::ServerName,
 };
@@ -10,7 +10,6 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{
-    offload::key_and_nonce,
     tests::{config, connect, start, tls},
     *,
 };
@@ -43,8 +42,10 @@ impl Attacker {
         let secrets = connection.dangerous_extract_secrets().expect("permitted");
         let (sent, own) = secrets.tx;
         let (received, other) = secrets.rx;
-        let (own_key, own_iv) = key_and_nonce(own).expect("known");
-        let (key, iv) = key_and_nonce(other).expect("known");
+        let [(own_key, own_iv), (key, iv)] = [own, other].map(|secrets| match secrets {
+            ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => (key, iv),
+            _ => panic!("these tests use only ChaCha20"),
+        });
         let (encrypter, decrypter) = match suite {
             SupportedCipherSuite::Tls13(suite) => {
                 (suite.aead_alg.encrypter(own_key, own_iv), suite.aead_alg.decrypter(key, iv))

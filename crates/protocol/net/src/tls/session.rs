@@ -6,40 +6,28 @@
 use std::{io, sync::Arc};
 
 use rustls::{
-    CipherSuite, ServerConfig,
+    ServerConfig,
     server::UnbufferedServerConnection,
     unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus},
 };
 
-use super::{
-    decrypted::Decrypted,
-    offload::{Offload, SendKey},
-};
+use super::decrypted::Decrypted;
 
 /// Maximum bytes of data in a TLS record.
-pub(super) const RECORD_DATA: usize = 16 << 10;
+const RECORD_DATA: usize = 16 << 10;
 /// Maximum length of a TLS record in bytes, with its head and its checksum.
 pub(crate) const RECORD_MAX: usize = RECORD_DATA + 256 + HEAD;
 /// Maximum bytes that a client may send before the handshake goes on. Long chains of certificates need some.
 pub(crate) const HANDSHAKE_MAX: usize = 64 << 10;
 /// Length of the head of a TLS record in bytes. Its last two bytes are the length of the rest.
-pub(crate) const HEAD: usize = 5;
+const HEAD: usize = 5;
 /// Number of bytes that the head and checksum of a TLS record add, at most.
-pub(crate) const OVERHEAD: usize = 64;
-
-/// The owner of a connection's keys.
-enum Keys {
-    /// rustls encrypts and decrypts.
-    Rustls(Box<UnbufferedServerConnection>),
-    /// The kernel encrypts.
-    Kernel(Box<Offload>),
-    /// After an error, the connection can neither send nor receive.
-    Lost,
-}
+const OVERHEAD: usize = 64;
 
 /// State of TLS on a connection.
 pub(crate) struct TlsSession {
-    keys: Keys,
+    /// `None` after an error. The connection can then neither send nor receive.
+    connection: Option<UnbufferedServerConnection>,
     /// Received bytes of an incomplete record.
     received: Vec<u8>,
     /// Length of the complete records at the start of `received`. They belong to an incomplete message of TLS
@@ -48,33 +36,25 @@ pub(crate) struct TlsSession {
     decrypted: Decrypted,
     /// Messages of TLS itself that must be sent next.
     outgoing: Vec<u8>,
-    /// True if nothing has arrived since data was encrypted. Otherwise rustls may hold back a key update
-    /// until the next data.
-    has_answered: bool,
 }
 
 impl TlsSession {
     pub(crate) fn new(config: Arc<ServerConfig>) -> io::Result<Self> {
         let connection = UnbufferedServerConnection::new(config).map_err(io::Error::other)?;
-        let keys = Keys::Rustls(Box::new(connection));
         let decrypted = Decrypted::default();
         let received = Vec::new();
         let outgoing = Vec::new();
-        Ok(Self { keys, received, complete: 0, decrypted, outgoing, has_answered: false })
-    }
-
-    fn rustls(&self) -> Option<&UnbufferedServerConnection> {
-        if let Keys::Rustls(connection) = &self.keys { Some(connection) } else { None }
+        Ok(Self { connection: Some(connection), received, complete: 0, decrypted, outgoing })
     }
 
     /// True until both sides have proved who they are.
     pub(crate) fn is_handshaking(&self) -> bool {
-        self.rustls().is_some_and(|connection| connection.is_handshaking())
+        self.connection.as_ref().is_some_and(|connection| connection.is_handshaking())
     }
 
     /// Returns the client's certificate in DER encoding, directly after the handshake.
     pub(crate) fn certificate(&self) -> Option<&[u8]> {
-        self.rustls()?.peer_certificates()?.first().map(|certificate| &**certificate)
+        self.connection.as_ref()?.peer_certificates()?.first().map(|certificate| &**certificate)
     }
 
     /// Returns the number of decrypted bytes that wait to be read.
@@ -119,27 +99,20 @@ impl TlsSession {
     ///
     /// # Errors
     /// The client broke the rules of TLS, or its certificate was refused.
-    /// [`take_outgoing`](Self::take_outgoing) then returns a message for the client, unless the kernel
-    /// encrypts.
+    /// [`take_outgoing`](Self::take_outgoing) then returns a message for the client.
     pub(crate) fn receive(&mut self, input: &mut [u8], out: &mut [u8]) -> io::Result<usize> {
-        self.has_answered = false;
+        let connection = self.connection.as_mut().ok_or(io::ErrorKind::ConnectionAborted)?;
         // rustls may overwrite the heads of complete records, so they are counted before.
         let complete = self.complete + complete_records(&input[self.complete..]);
         let mut rest = &mut *out;
-        let used = match &mut self.keys {
-            Keys::Rustls(connection) => {
-                process(connection, input, &mut self.decrypted, &mut rest, &mut self.outgoing)
-            }
-            Keys::Kernel(offload) => open(offload, input, &mut self.decrypted, &mut rest),
-            Keys::Lost => Err(io::ErrorKind::ConnectionAborted.into()),
-        };
+        let used = process(connection, input, &mut self.decrypted, &mut rest, &mut self.outgoing);
         let unused = rest.len();
-        let used = used.inspect_err(|_| self.fail())?;
+        let used = used.inspect_err(|_| self.connection = None)?;
         // A message of TLS itself can have many records. rustls keeps them in `input` until the message is
         // complete.
         let max = if self.is_handshaking() { HANDSHAKE_MAX } else { RECORD_MAX };
         if input.len() - used > max || (!self.is_handshaking() && self.outgoing.len() > max) {
-            self.fail();
+            self.connection = None;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client's TLS messages are too long"));
         }
         self.received = input[used..].to_vec();
@@ -159,24 +132,17 @@ impl TlsSession {
     /// # Errors
     /// The connection cannot send more data.
     pub(crate) fn encrypt(&mut self, data: &[u8], out: &mut [u8]) -> io::Result<usize> {
-        let Keys::Rustls(connection) = &mut self.keys else {
-            return Err(io::ErrorKind::ConnectionAborted.into());
-        };
+        let connection = self.connection.as_mut().ok_or(io::ErrorKind::ConnectionAborted)?;
         // rustls needs the bytes of an incomplete record also for a write.
-        let length = match connection.process_tls_records(&mut self.received).state.map_err(invalid)? {
-            ConnectionState::WriteTraffic(mut writer) => {
-                writer.encrypt(data, out).map_err(io::Error::other)?
-            }
-            _ => return Err(io::ErrorKind::ConnectionAborted.into()),
-        };
-        self.has_answered |= length > 0;
-        Ok(length)
+        match connection.process_tls_records(&mut self.received).state.map_err(invalid)? {
+            ConnectionState::WriteTraffic(mut writer) => writer.encrypt(data, out).map_err(io::Error::other),
+            _ => Err(io::ErrorKind::ConnectionAborted.into()),
+        }
     }
 
-    /// Returns the message that ends the connection, and those that must be sent before. `None` if the kernel
-    /// encrypts.
+    /// Returns the message that ends the connection, after any that are pending. `None` after an error.
     pub(crate) fn close(&mut self) -> Option<Vec<u8>> {
-        let Keys::Rustls(connection) = &mut self.keys else { return None };
+        let connection = self.connection.as_mut()?;
         let mut out = std::mem::take(&mut self.outgoing);
         let mut message = [0; 2 * OVERHEAD];
         match connection.process_tls_records(&mut self.received).state {
@@ -187,38 +153,6 @@ impl TlsSession {
             }
             _ => None,
         }
-    }
-
-    /// Returns the cipher suite, if rustls is between two messages and could [`hand_over`](Self::hand_over)
-    /// its keys now.
-    pub(crate) fn suite_to_hand_over(&self) -> Option<CipherSuite> {
-        let is_between = self.has_answered && self.received.is_empty() && self.outgoing.is_empty();
-        if is_between { Some(self.rustls()?.negotiated_cipher_suite()?.suite()) } else { None }
-    }
-
-    /// Leaves the encryption to the kernel, which gets its key by `install`. All encrypted bytes must have
-    /// been sent.
-    ///
-    /// # Errors
-    /// The keys cannot be moved. The connection is then lost.
-    pub(crate) fn hand_over(&mut self, install: impl FnOnce(SendKey) -> io::Result<()>) -> io::Result<()> {
-        let Keys::Rustls(connection) = std::mem::replace(&mut self.keys, Keys::Lost) else {
-            return Err(io::ErrorKind::ConnectionAborted.into());
-        };
-        let (offload, key) = Offload::begin(*connection).map_err(io::Error::other)?;
-        install(key)?;
-        self.keys = Keys::Kernel(Box::new(offload));
-        Ok(())
-    }
-
-    /// Forgets the keys, so that nothing more is sent or received.
-    pub(crate) fn fail(&mut self) {
-        self.keys = Keys::Lost;
-    }
-
-    /// Returns the keys, if the kernel encrypts.
-    pub(crate) fn offload(&mut self) -> Option<&mut Offload> {
-        if let Keys::Kernel(offload) = &mut self.keys { Some(offload) } else { None }
     }
 }
 
@@ -260,30 +194,6 @@ fn process(
             return failure.map_or(Ok(used), |error| Err(invalid(error)));
         }
     }
-}
-
-/// Decrypts the complete records in `input` while the kernel encrypts. Returns the number of bytes that are
-/// done.
-fn open(
-    offload: &mut Offload,
-    input: &mut [u8],
-    decrypted: &mut Decrypted,
-    out: &mut &mut [u8],
-) -> io::Result<usize> {
-    let mut used = 0;
-    while !decrypted.ended {
-        let rest = &mut input[used..];
-        let Some(record) = record_length(rest).and_then(|length| rest.get_mut(..length)) else {
-            return Ok(used);
-        };
-        used += record.len();
-        match offload.open(record).map_err(invalid)? {
-            Some(data) => decrypted.pass(data, out),
-            None => decrypted.ended = true,
-        }
-    }
-    // Bytes after the client's end have no meaning.
-    Ok(input.len())
 }
 
 /// Returns the length of the complete records at the start of `bytes`.

@@ -29,7 +29,6 @@ pub(crate) fn config(name: &str) -> TlsConfig {
         trust_store: store("PEM", "ca.pem", None),
         protocols: vec!["TLSv1.2".into(), "TLSv1.3".into()],
         checks_host_names: true,
-        kernel_may_encrypt: true,
         ..TlsConfig::default()
     }
 }
@@ -86,8 +85,6 @@ async fn receives_and_sends_frames_of_every_size() {
     }
 }
 
-/// With kTLS, the kernel encrypts after the first file. `compat-tests/tests/tls/test_kernel_tls.py` has such
-/// a kernel.
 #[tokio::test]
 async fn serves_further_requests_after_a_file() {
     let world = start(config("server.pem")).await;

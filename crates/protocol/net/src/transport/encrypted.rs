@@ -1,15 +1,12 @@
 //! TLS on the socket of a client.
 
-use std::{
-    io,
-    sync::{Arc, OnceLock},
-};
+use std::{io, sync::Arc};
 
 use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::{Transport, WriteLimits, kernel::Support, read_available, read_exactly, threshold::Threshold};
+use super::{Transport, WriteLimits, read_available, read_exactly, threshold::Threshold};
 use crate::{
     BufferPool, Part,
     tls::session::{RECORD_MAX, TlsSession},
@@ -25,8 +22,6 @@ pub(super) struct Encrypted {
     pub(super) session: Mutex<TlsSession>,
     pub(super) pool: Arc<BufferPool>,
     pub(super) threshold: Threshold,
-    /// Abilities of the kernel for this connection, once they are known.
-    pub(super) kernel: OnceLock<Support>,
 }
 
 impl Encrypted {
@@ -158,9 +153,7 @@ impl Drop for Transport {
     /// Tells the client that the connection ends. Does not wait if the client reads nothing.
     fn drop(&mut self) {
         let Some(encrypted) = &self.encrypted else { return };
-        if encrypted.is_offloaded() {
-            self.close_offloaded();
-        } else if let Some(message) = encrypted.session.lock().close() {
+        if let Some(message) = encrypted.session.lock().close() {
             let _ = self.stream.try_write(&message);
         }
     }

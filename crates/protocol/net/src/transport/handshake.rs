@@ -1,9 +1,6 @@
 //! The TLS handshake with a client, which has not proved anything yet.
 
-use std::{
-    io,
-    sync::{Arc, OnceLock},
-};
+use std::{io, sync::Arc};
 
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
@@ -17,7 +14,6 @@ use tokio::{
 use super::{
     Transport,
     encrypted::{Encrypted, receive},
-    kernel::Support,
     threshold::Threshold,
 };
 use crate::{
@@ -48,7 +44,6 @@ impl Transport {
         // Until the first bytes arrive, a silent client costs only its socket.
         // tokio takes a new socket for readable, so this looks for a byte.
         stream.peek(&mut [0]).await?;
-        let kernel = if config.enable_secret_extraction { OnceLock::new() } else { Support::Missing.into() };
         let mut session = TlsSession::new(config)?;
         let mut held = None;
         let threshold = Threshold::default();
@@ -83,7 +78,7 @@ impl Transport {
         let certificate = session.certificate().map(<[u8]>::to_vec);
         let session = Mutex::new(session);
         let pool = memory.pool.clone();
-        let encrypted = Encrypted { session, pool, threshold, kernel };
+        let encrypted = Encrypted { session, pool, threshold };
         Ok((Self { stream: stream.into(), encrypted: Some(Box::new(encrypted)) }, certificate))
     }
 }

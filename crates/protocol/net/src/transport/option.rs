@@ -1,4 +1,4 @@
-//! Calls on sockets that no library has a safe form of (ADR 0022, 0023 and 0046).
+//! Calls on sockets that no library has a safe form of (ADR 0022 and 0046).
 
 use std::{
     io,
