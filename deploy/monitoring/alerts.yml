@@ -107,10 +107,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is behind with the backup of compacted topics, so a restore would get old records. Check its log, and its link to the store"
       - alert: ConsumerGroupLags
-        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 100000 or (max by (job, consumergroup) (ottla_group_lag) > 100000 unless on (job, consumergroup) kafka_consumergroup_lag_sum)
+        expr: max by (job, consumergroup) (ottla_group_lag) > 100000
         for: 10m
         annotations:
-          summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records of {{ or $labels.topic `its topics` }}"
+          summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records"
       - alert: GroupStaysRebalancing
         expr: max by (job, consumergroup) (ottla_group_rebalancing) == 1
         for: 10m
@@ -195,7 +195,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
       - alert: MemoryRunsOut
-        expr: ottla_memory_used_bytes{part=~"requests|producers|groups|transactions"} / ottla_memory_limit_bytes > 0.7
+        expr: ottla_memory_used_bytes{part=~"requests|client_state"} / ottla_memory_limit_bytes > 0.7
         for: 15m
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory for {{ $labels.part }}. Give it more memory"

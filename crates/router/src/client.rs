@@ -37,8 +37,9 @@ pub struct ClientFacts {
     open_until: AtomicI64,
     has_verified_node: AtomicBool,
     is_proxied: AtomicBool,
-    /// True if a batch was refused for lack of memory, and the broker does not remember which one.
-    pub(crate) has_unknown_refusals: AtomicBool,
+    /// Monotonic time in milliseconds until which the client may retry a batch that was refused for lack of
+    /// memory. Set only if the broker does not remember which batch that was.
+    pub(crate) unknown_refusals_until: AtomicI64,
 }
 
 impl ClientFacts {
@@ -56,7 +57,7 @@ impl ClientFacts {
             open_until: AtomicI64::new(0),
             has_verified_node: AtomicBool::new(false),
             is_proxied: AtomicBool::new(false),
-            has_unknown_refusals: AtomicBool::new(false),
+            unknown_refusals_until: AtomicI64::new(0),
         })
     }
 

@@ -100,7 +100,7 @@ pub use login::{PasswordLogin, SaslLogin};
 pub use lookup::Lookup;
 pub use mechanism::SaslMechanism;
 pub use memory::{
-    Creator, Growth, Holding, MemoryBudget, MemoryLimit, MemoryOrigin, MemoryPart, StateMemory,
+    Creator, Growth, Holding, MemoryBudget, MemoryLimit, MemoryOrigin, MemoryPart, StateKind, StateMemory,
 };
 pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig, WriteMode};
 pub use pattern::Pattern;

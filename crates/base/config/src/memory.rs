@@ -8,7 +8,7 @@ mod tests;
 use std::{collections::BTreeMap, fmt};
 
 pub use part::MemoryPart;
-pub use state::{Creator, Growth, Holding, StateMemory};
+pub use state::{Creator, Growth, Holding, StateKind, StateMemory};
 
 use crate::{
     broker::read_log_dirs,
@@ -26,6 +26,8 @@ const MIB: usize = 1 << 20;
 const SMALLEST: usize = 64 * MIB;
 /// Budget in bytes from which each part has its cap. It is also the budget if no limit is known.
 const AMPLE: usize = 8 << 30;
+/// Bytes that the state of clients leaves to the program, if a fifth of the budget is less.
+const RESERVE: usize = 32 * MIB;
 
 /// The source of a memory limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,22 +87,31 @@ impl MemoryBudget {
         let set = set_bytes(layers, KEY).filter(|bytes| *bytes > 0);
         let total = set.map_or(layers.fixed.memory, |bytes| MemoryLimit { bytes, origin: MemoryOrigin::Key });
         let dirs = log_dirs(layers);
-        let mut parts = MemoryPart::ALL.map(|part| {
+        let parts = MemoryPart::ALL.map(|part| {
             let size = part.size(dirs);
             let share = if total.bytes >= AMPLE { size.cap } else { None };
             // Queues also work without their part, and the smallest budget has nothing to spare.
             let spared = if part == MemoryPart::Queues { SMALLEST } else { 0 };
             let share = share.unwrap_or(total.bytes.saturating_sub(spared) / part::SHARES * size.shares);
-            let chosen = share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor);
-            set_part(layers, part).unwrap_or(chosen)
+            share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor)
         });
+        let has_registry = layers.text("ottla.schema.registry.address").is_some_and(|it| !it.is_empty());
+        let mut budget = Self { total, parts, is_tiered: layers.flag(remote::SWITCH), has_registry };
+        // Keys do not change this part, because some of them change while the node runs.
+        budget.parts[MemoryPart::ClientState as usize] += budget.unassigned();
+        budget.parts = MemoryPart::ALL.map(|part| set_part(layers, part).unwrap_or(budget.of(part)));
         if let Some(requests) = set_part(layers, MemoryPart::Requests) {
             // The key limits each of the two kinds of responses, too.
-            let responses = &mut parts[MemoryPart::Responses as usize];
+            let responses = &mut budget.parts[MemoryPart::Responses as usize];
             *responses = requests.saturating_mul(2).min(*responses);
         }
-        let has_registry = layers.text("ottla.schema.registry.address").is_some_and(|it| !it.is_empty());
-        Self { total, parts, is_tiered: layers.flag(remote::SWITCH), has_registry }
+        budget
+    }
+
+    /// Returns the bytes that belong neither to a part nor to the reserve.
+    fn unassigned(&self) -> usize {
+        let reserve = self.total.bytes.div_ceil(5).max(RESERVE);
+        self.total.bytes.saturating_sub(reserve + self.parts().map(|(_, bytes)| bytes).sum::<usize>())
     }
 
     /// Returns the limit of a part in bytes, for the whole process.

@@ -44,11 +44,11 @@ pub trait Coordinator: Core {
     /// Estimates the memory of the state in bytes. May look at each group or id, so callers ask seldom.
     fn memory(&self) -> usize;
 
-    /// Estimates the bytes of the new keys that a command adds. Commands with 0 work without free memory.
+    /// Estimates the bytes of the group or id that a command creates. Commands with 0 need no free memory.
     fn growth(&self, command: &Self::Command) -> usize;
 
-    /// Returns the part of a growing command that changes only existing keys, if there is one.
-    fn without_growth(&self, _: Self::Command) -> Option<Self::Command> {
+    /// Returns the event that expires idle state while memory is short, if any state may expire early.
+    fn on_memory_shortage() -> Option<Self::Command> {
         None
     }
 

@@ -70,8 +70,6 @@ pub enum ClassicCommand {
 pub enum OffsetsCommand {
     /// OffsetCommit (8).
     Commit(OffsetCommit),
-    /// OffsetCommit without memory for new offsets. Their partitions get `COORDINATOR_LOAD_IN_PROGRESS`.
-    CommitKnown(OffsetCommit),
     /// TxnOffsetCommit (28).
     TxnCommit(TxnOffsetCommit),
     /// WriteTxnMarkers (27).

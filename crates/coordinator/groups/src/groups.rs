@@ -333,10 +333,6 @@ impl Coordinator for Groups {
         self.growth_of(command)
     }
 
-    fn without_growth(&self, command: Command) -> Option<Command> {
-        self.known_part(command)
-    }
-
     fn merge(earlier: &mut Command, later: &Command) -> bool {
         match (earlier, later) {
             (Command::Metadata(old), Command::Metadata(new)) => *old = Arc::new(old.followed_by(new)),

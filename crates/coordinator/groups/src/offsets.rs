@@ -60,16 +60,6 @@ impl OffsetTable {
         if self.topics.is_empty() { 0 } else { memory::TOPIC_MAP + self.bytes }
     }
 
-    /// Estimates the bytes of a commit's partitions that have no offset yet.
-    pub(crate) fn growth(&self, commit: &OffsetCommit) -> usize {
-        let of_topic = |topic: &CommitTopic| {
-            let new = topic.partitions.iter().filter(|it| !self.has(&topic.name, it.partition));
-            let bytes: usize = new.map(|it| offset_memory(&it.metadata)).sum();
-            if bytes == 0 || self.has_topic(&topic.name) { bytes } else { bytes + topic_memory(&topic.name) }
-        };
-        commit.topics.iter().map(of_topic).sum()
-    }
-
     /// Notes that an open transaction has an offset for this partition. If `open` is false, notes that the
     /// transaction ended.
     pub(crate) fn mark_unstable(&mut self, topic: &Arc<str>, partition: i32, open: bool) {
@@ -191,6 +181,13 @@ impl OffsetTable {
     }
 }
 
+/// Estimates the bytes of the offsets in a group's first commit.
+pub(crate) fn first_commit_memory(commit: &OffsetCommit) -> usize {
+    let topics: usize = commit.topics.iter().map(|topic| topic_memory(&topic.name)).sum();
+    let partitions = commit.topics.iter().flat_map(|topic| &topic.partitions);
+    memory::TOPIC_MAP + topics + partitions.map(|it| offset_memory(&it.metadata)).sum::<usize>()
+}
+
 fn topic_memory(name: &str) -> usize {
     memory::TOPIC + memory::text(name)
 }
@@ -216,18 +213,13 @@ pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
     if fits { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
 }
 
-/// Adds the records of a commit. Returns an error code for each partition. With `only`, partitions that
-/// are not in that table are refused.
-pub(crate) fn commit(
-    turn: &mut Turn<'_, '_>,
-    commit: &OffsetCommit,
-    only: Option<&OffsetTable>,
-) -> Vec<Vec<ErrorCode>> {
+/// Adds the records of a commit. Returns an error code for each partition.
+pub(crate) fn commit(turn: &mut Turn<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
     let now = turn.wall_ms();
     let expire_timestamp_ms = commit.retention_time_ms.map(|retention| now.saturating_add(retention));
     let mut errors = Vec::with_capacity(commit.topics.len());
     for topic in &commit.topics {
-        errors.push(commit_topic(turn, &commit.group_id, topic, expire_timestamp_ms, only));
+        errors.push(commit_topic(turn, &commit.group_id, topic, expire_timestamp_ms));
     }
     errors
 }
@@ -237,16 +229,11 @@ fn commit_topic(
     group: &Arc<str>,
     topic: &CommitTopic,
     expire_timestamp_ms: Option<i64>,
-    only: Option<&OffsetTable>,
 ) -> Vec<ErrorCode> {
     let mut errors = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
         if partition.metadata.encode_utf16().count() > turn.config.offset_metadata_max_bytes {
             errors.push(ErrorCode::OFFSET_METADATA_TOO_LARGE);
-            continue;
-        }
-        if only.is_some_and(|known| !known.has(&topic.name, partition.partition)) {
-            errors.push(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
             continue;
         }
         let value = CommittedOffset {

@@ -2,10 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::{BrokerConfig, MemoryPart, StateMemory};
+use ottla_config::BrokerConfig;
 use ottla_groups::GroupsConfig;
 use ottla_metadata::Image;
-use ottla_metrics::Metrics;
 use ottla_net::peer::PeerOptions;
 use ottla_records::Codec;
 use ottla_replica_manager::ReplicaManager;
@@ -90,21 +89,10 @@ impl AllCoordinators {
             random(),
             runtime,
         );
-        let all = Self { groups, transactions, producer_ids, share_states, state_store };
-        all.limit_memory(config, replicas.metrics());
-        all
-    }
-
-    /// Gives each coordinator its part of the memory budget. Share state counts with the groups.
-    fn limit_memory(&self, config: &BrokerConfig, metrics: &Metrics) {
-        let [groups, transactions] = [MemoryPart::Groups, MemoryPart::Transactions].map(|part| {
-            let memory = StateMemory::new(part, config.memory.of(part));
-            metrics.memory.add(part.name(), &memory, StateMemory::used);
-            memory
-        });
-        self.share_states.limit_to(groups.clone());
-        self.groups.limit_to(groups);
-        self.transactions.limit_to(transactions);
+        share_states.limit_to(replicas.state_memory());
+        groups.limit_to(replicas.state_memory());
+        transactions.limit_to(replicas.state_memory());
+        Self { groups, transactions, producer_ids, share_states, state_store }
     }
 
     /// Follows the metadata. The replicas must have applied the same image before.

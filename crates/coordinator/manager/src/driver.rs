@@ -110,7 +110,7 @@ impl<C: Hosted> Driver<C> {
             next_token: 0,
             appends: VecDeque::new(),
             is_watched: false,
-            counted: world.memory.get().map(|memory| Counted::new(memory.holding())),
+            counted: world.memory.get().map(|memory| Counted::new(memory.holding(C::KIND))),
         };
         Self { partition, world, state: Mutex::new(state) }
     }
@@ -144,7 +144,7 @@ impl<C: Hosted> Driver<C> {
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
         if let Some((decision, kept)) = self.world.with_ctx(|ctx| state.shard.lead(ctx, core)) {
-            state.recount();
+            state.recount(self.world.clock.ticks());
             self.carry_out(state, decision, None);
             self.notify_all(state, kept);
         }
@@ -154,7 +154,7 @@ impl<C: Hosted> Driver<C> {
     pub(crate) fn close(&self, error: ErrorCode) {
         let state = &mut *self.lock();
         state.shard.close(error);
-        state.recount();
+        state.recount(self.world.clock.ticks());
         state.appends.clear();
         for (_, waiting) in state.waiting.drain() {
             // Fails if the client has closed its connection.
@@ -190,11 +190,11 @@ impl<C: Hosted> Driver<C> {
     fn submit_command(
         self: &Arc<Self>,
         client: Option<&Creator<'_>>,
-        mut command: C::Command,
+        command: C::Command,
     ) -> Outcome<Submitted<C::Answer>> {
         let mut state = self.lock_unless(DiskState::Hangs).ok_or(ErrorCode::NOT_COORDINATOR)?;
         if let Some(client) = client {
-            command = state.reserve(client, command, self.world.clock.ticks())?;
+            state.reserve(client, &command, self.world.clock.ticks())?;
         }
         let token = state.new_token();
         let answer = self.decide(&mut state, token, command)?;
@@ -239,7 +239,9 @@ impl<C: Hosted> Driver<C> {
         self.notify_all(state, commands);
         state.send_answers(now, None);
         if state.next_count().is_some_and(|at| at <= now) {
-            state.recount();
+            state.recount(now);
+            let expiry = state.early_expiry();
+            self.notify_all(state, expiry.into_iter().collect());
         }
     }
 

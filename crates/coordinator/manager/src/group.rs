@@ -5,6 +5,7 @@ mod share;
 
 use std::sync::Arc;
 
+use ottla_config::StateKind;
 use ottla_groups::{
     Command, Computation, Groups, GroupsConfig, ListGroups, ListedGroup, MetadataChange, Record, Work,
     modern::ModernRecord,
@@ -47,6 +48,7 @@ impl GroupParts {
 
 impl Hosted for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
+    const KIND: StateKind = StateKind::Groups;
     type Parts = GroupParts;
     type Counts = GroupCounts;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_config::StateKind;
 use ottla_metadata::Image;
 use ottla_state_machine::Coordinator;
 use ottla_types::Offset;
@@ -14,6 +15,9 @@ pub trait Hosted:
 {
     /// The name of the topic.
     const TOPIC: &'static str;
+
+    /// The kind as which the state counts in the node's memory.
+    const KIND: StateKind;
 
     /// The settings and parts that the coordinators of all partitions share.
     type Parts: Send + Sync + 'static;

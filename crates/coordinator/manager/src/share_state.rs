@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use ottla_config::Creator;
+use ottla_config::{Creator, StateKind};
 use ottla_metadata::Image;
 use ottla_metrics::{Counter, RecentTimes};
 use ottla_service::spawn_job_on;
@@ -39,6 +39,7 @@ pub struct StateCounts {
 
 impl Hosted for ShareStates {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
+    const KIND: StateKind = StateKind::Groups;
     type Parts = StateParts;
     type Counts = StateCounts;
 

@@ -9,6 +9,7 @@ use ottla_codec::{
         add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction},
     },
 };
+use ottla_config::StateKind;
 use ottla_metadata::{Image, feature};
 use ottla_transactions::{
     AddPartitions, Answer, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
@@ -42,6 +43,7 @@ fn version(image: &Image) -> i16 {
 
 impl Hosted for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+    const KIND: StateKind = StateKind::Transactions;
     type Counts = ();
     type Parts = TransactionParts;
 

@@ -33,6 +33,8 @@ pub enum Command {
     List(ListTransactions),
     /// The cluster's `transaction.version` has changed. Not answered.
     SetVersion(i16),
+    /// Memory is short, so the oldest idle ids expire. Not answered.
+    ExpireOldest,
     /// The timer of a transactional id has fired. Made by [`Core::due`](ottla_state_machine::Core::due), and
     /// not answered.
     Due(Arc<str>),

@@ -21,6 +21,11 @@ pub(crate) const RETRY_MS: i64 = 1_000;
 const ID_BYTES: usize = 400;
 /// Memory of a partition in a transaction in bytes, without its topic's name.
 const PARTITION_BYTES: usize = 100;
+/// Milliseconds for which an idle id stays even if memory is short. A producer that outlives its id must be
+/// replaced, and a job that restarts later can no longer ask for the outcome of its last transaction.
+const MIN_IDLE_MS: i64 = 86_400_000;
+/// Maximum number of ids that expire early in one step. The next step follows if memory is still short.
+const MAX_EXPIRED: usize = 10_000;
 
 /// Limits and times of the transaction coordinator. Each field is named after its configuration key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +103,23 @@ impl Transactions {
         }
     }
 
+    /// Deletes up to an eighth of the ids, oldest first. Ids with an unfinished transaction stay.
+    fn expire_oldest(&mut self, ctx: &Ctx<'_>) -> Decided {
+        let is_idle = |it: &Transaction| {
+            matches!(it.state, State::Empty | State::CompleteCommit | State::CompleteAbort)
+                && ctx.earliest.0.saturating_sub(it.updated_ms) >= MIN_IDLE_MS
+        };
+        let mut idle: Vec<_> =
+            self.by_id.iter().filter(|(_, it)| is_idle(it)).map(|(id, it)| (it.updated_ms, id)).collect();
+        idle.sort_unstable();
+        idle.truncate(self.by_id.len().div_ceil(8).min(MAX_EXPIRED));
+        if !idle.is_empty() {
+            self.notes.push(format!("{} idle transactional ids expire early for lack of memory", idle.len()));
+        }
+        let records = idle.into_iter().map(|(_, id)| Record::Tombstone { transactional_id: id.clone() });
+        Decision { records: records.collect(), answers: Vec::new() }
+    }
+
     /// Queues the markers of a prepared transaction for the driver.
     fn write_markers(&mut self, id: &Arc<str>, transaction: &Transaction) {
         if transaction.state.is_prepared() && !transaction.partitions.is_empty() {
@@ -144,6 +166,7 @@ impl Core for Transactions {
                 self.version = version;
                 Decision::nothing()
             }
+            Command::ExpireOldest => self.expire_oldest(ctx),
             Command::Due(id) => self.on_due(ctx, &id),
         }
     }
@@ -183,6 +206,10 @@ impl Coordinator for Transactions {
         record.encode()
     }
 
+    fn is_long(&self, command: &Command) -> bool {
+        matches!(command, Command::ExpireOldest) && self.by_id.len() > MAX_EXPIRED
+    }
+
     fn memory(&self) -> usize {
         let ids = self.by_id.keys().map(|id| ID_BYTES + id.len());
         let partitions = self.by_id.values().flat_map(|transaction| &transaction.partitions);
@@ -196,6 +223,10 @@ impl Coordinator for Transactions {
             }
             _ => 0,
         }
+    }
+
+    fn on_memory_shortage() -> Option<Command> {
+        Some(Command::ExpireOldest)
     }
 
     fn merge(earlier: &mut Command, later: &Command) -> bool {

@@ -31,9 +31,8 @@ pub use machine::{
 };
 pub use perform::ReplicaLog;
 pub use producers::{
-    AbortedBatches, AbortedTransaction, BatchInfo, EarlyExpiry, Marker, Origin, PRODUCER_BYTES,
-    ProducerRefusal, ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, marker,
-    next_sequence,
+    AbortedBatches, AbortedTransaction, BatchInfo, Marker, Origin, PRODUCER_BYTES, ProducerRefusal,
+    ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, marker, next_sequence,
 };
 pub use replication::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,

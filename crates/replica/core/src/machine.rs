@@ -119,7 +119,11 @@ impl Partition {
             return Err(AppendRefusal::NotEnoughReplicas { in_sync, required });
         }
         let placed = BatchInfo { base_offset: self.log_end, ..*batch };
-        Ok(match self.producers.get().check(&placed, origin)? {
+        let verdict = self.producers.get().check(&placed, origin).or_else(|refusal| {
+            let earlier = leader.inherited.get().find_behind(batch, refusal);
+            earlier.filter(|_| !leader.has_truncated).ok_or(refusal)
+        });
+        Ok(match verdict? {
             Verdict::Append if batch.transactional && !batch.control && !self.is_in_transaction(batch) => {
                 return Err(AppendRefusal::NotInTransaction);
             }
@@ -176,6 +180,13 @@ impl Partition {
         out: &mut Effects,
     ) {
         assert!(batch.base_offset >= self.log_end, "a batch must not begin before the log end");
+        if origin.is_client()
+            && self.epoch_if_no_appends(batch.producer_id).is_some()
+            && let Some(known) = self.producers.get().get(batch.producer_id)
+            && let State::Leader(leader) = &mut self.state
+        {
+            leader.inherited.make().insert(batch.producer_id, &known);
+        }
         match end {
             Some(end) => {
                 self.producers.make().record_end(batch, end, wall);
@@ -194,7 +205,7 @@ impl Partition {
     }
 
     /// Records that a follower has appended a batch of its leader. `epoch` is the batch's leader epoch, and
-    /// `wall` is the wall clock.
+    /// `wall` is the wall-clock time from which its producer counts as idle.
     pub fn replicated(
         &mut self,
         wall: Millis,

@@ -25,8 +25,8 @@ pub use aborted::AbortedBatches;
 pub use control::marker;
 pub use entry::{ProducerState, next_sequence};
 use map::ProducerMap;
-use memory::Forgotten;
-pub use memory::{EarlyExpiry, PRODUCER_BYTES};
+pub use memory::PRODUCER_BYTES;
+use memory::is_idle;
 pub use refusal::ProducerRefusal;
 pub(crate) use reset::{reset_limit, resetting};
 pub use snapshot::SnapshotError;
@@ -102,6 +102,14 @@ impl From<&BatchHeader> for BatchInfo {
     }
 }
 
+impl BatchInfo {
+    /// Returns the time of the append for a batch that another log has had for an unknown time. As in Kafka,
+    /// that is the batch's timestamp. Otherwise a copy of a log would revive all its past producers.
+    pub fn first_appended(&self, wall: Millis) -> Millis {
+        self.max_timestamp.min(wall)
+    }
+}
+
 /// Decision about a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -123,9 +131,8 @@ pub enum Verdict {
 pub struct ProducerTable {
     producers: ProducerMap,
     transactions: Transactions,
-    forgotten: Option<Forgotten>,
-    /// Monotonic time of the first [`expire_early`](Self::expire_early).
-    watched_since: Option<Millis>,
+    /// Number of producers after the last search for idle ones.
+    searched_len: usize,
 }
 
 impl ProducerTable {
@@ -148,7 +155,7 @@ impl ProducerTable {
 
     /// True if neither producers nor transactions are known.
     pub fn is_blank(&self) -> bool {
-        self.is_empty() && self.transactions == Transactions::default() && self.forgotten.is_none()
+        self.is_empty() && self.transactions == Transactions::default()
     }
 
     /// True if the log has aborted transactions, whose records consumers must skip.
@@ -180,7 +187,6 @@ impl ProducerTable {
     ///
     /// # Errors
     /// [`ProducerRefusal`] with one of Kafka's error codes:
-    /// - 19: the batch may be the retry of a producer that was forgotten for lack of memory.
     /// - 45: the sequence has a gap.
     /// - 47: the epoch is old.
     /// - 48: the data does not belong to the open transaction.
@@ -191,11 +197,7 @@ impl ProducerTable {
             return Ok(Verdict::Append);
         }
         let producer_id = batch.producer_id;
-        let is_in_doubt = origin.is_client() && self.may_have_forgotten(producer_id);
         let Some(known) = self.get(producer_id) else {
-            if is_in_doubt {
-                return Err(ProducerRefusal::Forgotten { producer_id });
-            }
             if origin == Origin::ClientFromZero && batch.first_sequence > 0 {
                 let sequence = batch.first_sequence;
                 return Err(ProducerRefusal::Unknown { producer_id, sequence, offset: batch.base_offset });
@@ -207,30 +209,33 @@ impl ProducerTable {
         if origin.is_client()
             && let Some(duplicate) = known.find(batch)
         {
-            return Ok(Verdict::Duplicate {
-                base_offset: duplicate.base_offset(),
-                last_offset: duplicate.last_offset,
-                timestamp: duplicate.timestamp,
-            });
+            return Ok(duplicate);
         }
         known.check_epoch(batch)?;
         if let Origin::Marker { coordinator_epoch, transaction_version } = origin {
             known.check_marker(batch, coordinator_epoch, transaction_version)?;
         } else if !batch.control {
             if origin.is_client() {
-                // A forgotten producer that has come back lacks its earlier batches.
-                let forgotten = ProducerRefusal::Forgotten { producer_id };
-                let is_earlier =
-                    batch.epoch == known.epoch() && batch.first_sequence <= known.last_sequence();
-                known
-                    .check_sequence(batch)
-                    .map_err(|gap| if is_in_doubt && is_earlier { forgotten } else { gap })?;
+                known.check_sequence(batch)?;
             }
             if !batch.transactional && known.transaction_start().is_some() {
                 return Err(ProducerRefusal::OutsideTransaction { producer_id });
             }
         }
         Ok(Verdict::Append)
+    }
+
+    /// Looks in this older table for a batch that the present one has answered with `refusal`.
+    pub(crate) fn find_behind(&self, batch: &BatchInfo, refusal: ProducerRefusal) -> Option<Verdict> {
+        let ProducerRefusal::Gap { sequence, last, .. } = refusal else { return None };
+        // Sequences wrap, so a batch after a real gap can have the numbers of a very old one.
+        let is_behind = last.wrapping_sub(sequence) & Sequence::MAX < Sequence::MAX / 2;
+        self.get(batch.producer_id)?.find(batch).filter(|_| is_behind)
+    }
+
+    /// Sets the state of one producer, without regard to its transactions.
+    pub(crate) fn insert(&mut self, producer: ProducerId, state: &ProducerState) {
+        self.producers.insert(producer, state);
     }
 
     /// Records a data batch that was appended. `appended` is the wall-clock time, for the expiry of the
@@ -268,10 +273,9 @@ impl ProducerTable {
     /// Removes producers that have appended nothing for `expiration_ms` milliseconds and have no open
     /// transaction (`producer.id.expiration.ms`). Returns their number.
     pub fn expire(&mut self, now: Millis, expiration_ms: i64) -> usize {
-        self.expire_forgotten(now, expiration_ms);
-        self.producers.remove_if(&|known| {
-            known.transaction_start().is_none() && now.since(known.last_append()) >= expiration_ms
-        })
+        let removed = self.producers.remove_if(&|known| is_idle(known, now, expiration_ms));
+        self.searched_len = self.searched_len.min(self.len());
+        removed
     }
 
     /// Returns the lowest first offset of the transactions that are open, or whose marker is not yet below
@@ -319,7 +323,7 @@ impl ProducerTable {
     /// Returns the producers as they were before the batch at `offset`, without transactions. A log whose
     /// start moves to `offset` stores them, because its remaining batches do not contain these producers.
     pub fn before(&self, offset: Offset) -> Self {
-        let mut table = Self { forgotten: self.forgotten, ..Self::default() };
+        let mut table = Self::default();
         for (id, known) in self.iter().filter_map(|(id, known)| Some((id, known.before(offset)?))) {
             table.producers.insert(id, &known);
         }

@@ -34,8 +34,6 @@ use crate::{BatchInfo, next_sequence};
 
 /// Maximum number of remembered refusals. Beyond it, new gaps get the same error as in Kafka.
 const MAX_REFUSALS: usize = 4096;
-/// Time for which a refusal is remembered, in milliseconds. Producers retry much sooner.
-const REMEMBERED_MS: i64 = 60_000;
 
 /// Batches that arrive in order: those for one partition on one connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +67,9 @@ pub struct Refused {
 }
 
 impl Refused {
+    /// Time for which a refusal is remembered, in milliseconds. Producers retry much sooner.
+    pub const REMEMBERED_MS: i64 = 60_000;
+
     /// Returns the error for the client after a batch was refused with `code`. `epoch_if_no_appends` is this
     /// leader's epoch, if the leader has not yet appended anything from the producer.
     pub fn answer(
@@ -131,7 +132,7 @@ impl Refused {
     fn forget_old(&mut self, now: Millis) {
         if self.searched < now {
             self.searched = now;
-            self.last.retain(|_, old| now.since(old.at) < REMEMBERED_MS);
+            self.last.retain(|_, old| now.since(old.at) < Self::REMEMBERED_MS);
         }
     }
 }
@@ -316,7 +317,7 @@ mod tests {
         refused.last.clear();
         fill(&mut refused, NOW);
         // A minute later, all refusals are forgotten.
-        let later = NOW.plus(REMEMBERED_MS);
+        let later = NOW.plus(Refused::REMEMBERED_MS);
         let new = || stream(u64::MAX, 0);
         assert_eq!(refused.answer(later, new, &batch(7, 0, 5, 1), GAP, Some(1)), NOT_LEADER);
         assert_eq!(refused.last.len(), 1);

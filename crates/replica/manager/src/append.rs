@@ -9,9 +9,7 @@ use ottla_records::{
     BatchHeader, ProduceRules, Validated, compression,
     validate::{self, Inspector, Refusal, TargetCompression, check_inspected},
 };
-use ottla_replica_core::{
-    Admitted, AppendRefusal, BatchInfo, Effects, Origin, ProducerRefusal, TransactionEnd,
-};
+use ottla_replica_core::{Admitted, AppendRefusal, BatchInfo, Effects, Origin, TransactionEnd};
 use ottla_storage::{Log, Pin};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
@@ -21,7 +19,7 @@ use tracing::debug;
 use crate::{
     DiskState, Replica, Ticket,
     dirs::Dir,
-    replica::{Locked, Owned},
+    replica::{Locked, Owned, Withdrawal},
     ticket::Pending,
 };
 
@@ -121,7 +119,7 @@ pub struct ProduceRefusal {
     /// This leader's epoch, if it has appended nothing from the producer
     /// ([`ottla_replica_core::Partition::epoch_if_no_appends`]).
     pub epoch_if_no_appends: Option<LeaderEpoch>,
-    /// True if the cause is the limit of the memory for producers.
+    /// True if the cause is the limit of the memory for the state of clients.
     pub lacks_memory: bool,
 }
 
@@ -178,9 +176,7 @@ impl Owned {
         let has_room = || client.is_none_or(|client| self.has_room_for(batch.producer_id, client, now));
         match self.partition.admit(batch, options.origin, options.acks == -1) {
             Ok(admitted) if has_room() => Ok(admitted),
-            Ok(_) | Err(AppendRefusal::Producer(ProducerRefusal::Forgotten { .. })) => {
-                Err(ProduceRefusal::no_memory())
-            }
+            Ok(_) => Err(ProduceRefusal::no_memory()),
             Err(refusal @ AppendRefusal::Mirrored) => Err(ProduceRefusal {
                 message: settings.mirror.as_ref().map(TopicMirror::refusal),
                 ..ProduceRefusal::code(refusal.code())
@@ -311,7 +307,9 @@ impl Replica {
                     }
                     -1 => self.ticket(owned, end),
                     // Another broker may have begun to lead during the write.
-                    _ if self.place().dir.hangs() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
+                    _ if self.is_withdrawn_for(Withdrawal::Hang) => {
+                        Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR)
+                    }
                     _ => Ticket::DONE,
                 },
             };

@@ -17,7 +17,7 @@ use ottla_metadata::directory;
 use ottla_metrics::Counter;
 use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, Log, LogConfig, LogDir};
-use ottla_types::{ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};
+use ottla_types::{Clock, ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -27,6 +27,7 @@ use crate::{
     agenda::Agenda,
     disk_space::DiskSpace,
     hang::{Activity, DiskState},
+    producers::ProducerMemory,
     settings::is_cordoned,
     slow_calls::DiskCall,
     sync::Syncer,
@@ -45,7 +46,7 @@ pub(crate) struct Dir {
     pub(crate) threads: Threads,
     pub(crate) counts: Counts,
     /// All dirs share this memory.
-    pub(crate) producer_memory: Arc<ottla_config::StateMemory>,
+    pub(crate) producer_memory: ProducerMemory,
     /// Set if this broker has tiered storage.
     pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
     pub(crate) refills: crate::refills::Requests,
@@ -104,6 +105,7 @@ impl Dir {
         number: usize,
         storage: LogDir,
         options: &ReplicaOptions,
+        clock: Arc<dyn Clock>,
         alarm: &Arc<Alarm>,
     ) -> Result<Self, Fault> {
         let path = storage.path().to_path_buf();
@@ -131,7 +133,7 @@ impl Dir {
             activity,
             threads,
             counts: Counts::default(),
-            producer_memory: Arc::clone(&options.producer_memory),
+            producer_memory: ProducerMemory::new(options, clock),
             remote: std::sync::OnceLock::new(),
             refills: Default::default(),
             unstored: Default::default(),
@@ -391,7 +393,16 @@ mod tests {
             let meta = MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: None };
             meta.format(&path).expect("formats");
             let storage = LogDir::open(path, DirOptions::default(), Arc::new(SystemClock::new()));
-            Arc::new(Dir::open(number, storage.expect("opens"), &options, &Arc::default()).expect("opens"))
+            Arc::new(
+                Dir::open(
+                    number,
+                    storage.expect("opens"),
+                    &options,
+                    Arc::new(SystemClock::new()),
+                    &Arc::default(),
+                )
+                .expect("opens"),
+            )
         };
         let dirs = Dirs::new((0..3).map(open).collect(), Vec::new());
         let name = TopicPartition::new("t", 0);

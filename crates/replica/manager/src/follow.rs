@@ -119,6 +119,12 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
     Ok(parsed)
 }
 
+/// Returns the time from which the producer of a batch counts as idle. A batch that is not committed yet has
+/// just come from its client, which may retry it here after an election, however old its timestamp is.
+fn append_time(batch: &BatchInfo, sent: &FromLeader<'_>, is_mirrored: bool, wall: Millis) -> Millis {
+    if is_mirrored || batch.last_offset < sent.high_watermark { batch.first_appended(wall) } else { wall }
+}
+
 fn follows(owned: &Owned, leader: LeaderRef) -> bool {
     owned.log.is_some() && owned.partition.follows() == Some((leader.node, leader.epoch))
 }
@@ -144,6 +150,7 @@ impl Replica {
         }
         let now = self.clock.ticks();
         let wall = self.clock.wall();
+        let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.is_copy());
         let (result, wakeup, bytes) = self.in_turn(|owned| {
             if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
                 // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
@@ -168,7 +175,8 @@ impl Replica {
                 if facts.base_offset >= before && facts.last_offset < end {
                     bytes += stamped.size_in_bytes();
                     let epoch = stamped.header.partition_leader_epoch;
-                    owned.partition.replicated(wall, facts, epoch, *transaction_end, &mut effects);
+                    let appended = append_time(facts, sent, is_mirrored, wall);
+                    owned.partition.replicated(appended, facts, epoch, *transaction_end, &mut effects);
                 }
             }
             owned.count_appended(bytes);

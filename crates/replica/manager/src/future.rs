@@ -226,7 +226,10 @@ mod tests {
             MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: Some(Uuid::from_u128(9)) };
         meta.format(at).expect("formats");
         let dir = LogDir::open(at, DirOptions::default(), Arc::new(SystemClock::new())).expect("opens");
-        Arc::new(Dir::open(0, dir, &ReplicaOptions::new(1), &Arc::default()).expect("opens"))
+        Arc::new(
+            Dir::open(0, dir, &ReplicaOptions::new(1), Arc::new(SystemClock::new()), &Arc::default())
+                .expect("opens"),
+        )
     }
 
     fn append(log: &mut Log, epoch: ottla_types::LeaderEpoch) {

@@ -6,15 +6,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_config::{Holding, MemoryPart, StateMemory};
+use ottla_config::Holding;
 use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::{BatchInfo, Partition, ProducerTable, TransactionEnd};
 use ottla_service::Alarm;
 use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
-use ottla_types::{Offset, TopicId, TopicPartition};
+use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::{ReplicaOptions, dirs::Dir, settings::log_config};
+use crate::{ReplicaOptions, dirs::Dir, producers::ProducerMemory, settings::log_config};
 
 /// A log that the start has found, and its producers.
 pub(crate) struct Found {
@@ -26,6 +26,8 @@ pub(crate) struct Found {
 #[derive(Default)]
 pub(crate) struct Logs {
     pub(crate) found: HashMap<TopicPartition, (Arc<Dir>, Found)>,
+    /// Further logs of partitions in `found`. The first image decides which one stays.
+    pub(crate) duplicates: Vec<(Arc<Dir>, Found)>,
     /// Future logs: copies that were to replace a log in another dir (KIP-113).
     pub(crate) futures: HashMap<TopicPartition, (Arc<Dir>, Log)>,
     /// Partitions whose logs cannot be opened.
@@ -42,7 +44,8 @@ impl Logs {
 
     /// True if records are gone that were on disk.
     pub(crate) fn has_loss(&self) -> bool {
-        !self.missing.is_empty() || self.found.values().any(|(_, found)| found.log.loss().is_some())
+        let mut logs = self.found.values().chain(&self.duplicates);
+        !self.missing.is_empty() || logs.any(|(_, found)| found.log.loss().is_some())
     }
 }
 
@@ -50,19 +53,18 @@ impl Logs {
 pub(crate) fn load(
     storages: Vec<LogDir>,
     options: &ReplicaOptions,
+    clock: &Arc<dyn Clock>,
     alarm: &Arc<Alarm>,
 ) -> Result<(Vec<Arc<Dir>>, Logs), Fault> {
     let mut dirs = Vec::new();
     let mut logs = Logs::default();
-    let mut places = HashMap::new();
     let count = storages.len();
     let mut failed = 0;
     let mut missing = Vec::new();
-    // Each replica counts its producers anew when it is created.
-    let memory = StateMemory::new(MemoryPart::Producers, options.producer_memory.limit());
+    let memory = ProducerMemory::new(options, Arc::clone(clock)).for_loading();
     let holdings = Arc::default();
     for (number, storage) in storages.into_iter().enumerate() {
-        let dir = Arc::new(Dir::open(number, storage, options, alarm)?);
+        let dir = Arc::new(Dir::open(number, storage, options, Arc::clone(clock), alarm)?);
         dirs.push(Arc::clone(&dir));
         let finder = Finder::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
         if let Err(fault) = dir.storage.load(&finder) {
@@ -74,18 +76,12 @@ pub(crate) fn load(
             dir.go_offline(&fault);
             continue;
         }
-        let found = std::mem::take(&mut *finder.found.lock());
-        let damaged = finder.damaged.into_inner();
-        for name in found.iter().map(|found| found.log.partition()).chain(&damaged) {
-            let second = dir.path().join(name.to_string());
-            if let Some(first) = places.insert(name.clone(), second.clone()) {
-                return Err(Fault::Duplicate { first, second });
-            }
+        for found in std::mem::take(&mut *finder.found.lock()) {
+            let name = found.log.partition().clone();
+            logs.duplicates.extend(logs.found.insert(name, (Arc::clone(&dir), found)));
         }
-        logs.damaged.extend(damaged);
+        logs.damaged.extend(finder.damaged.into_inner());
         missing.extend(finder.missing.into_inner().into_iter().map(|log| (Arc::clone(&dir), log)));
-        let named = found.into_iter().map(|found| (found.log.partition().clone(), (Arc::clone(&dir), found)));
-        logs.found.extend(named);
         for Found { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
             if logs.futures.contains_key(log.partition()) {
                 let path = log.reader().path();
@@ -110,8 +106,8 @@ pub(crate) fn load(
 
 /// Opens a closed log without its lost records, and logs the price.
 pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
-    let memory = StateMemory::new(MemoryPart::Producers, dir.producer_memory.limit());
-    let finder = Finder::new(Arc::clone(closed.config()), &memory, &Arc::default());
+    let finder =
+        Finder::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
     closed.salvage(finder.load_into(&finder.found), &mut |price| {
         tracing::warn!("{} is salvaged after an unclean election, which {price}", closed.partition());
         true
@@ -126,20 +122,20 @@ struct Finder {
     futures: Arc<Mutex<Vec<Found>>>,
     damaged: Mutex<Vec<TopicPartition>>,
     missing: Mutex<Vec<MissingLog>>,
-    memory: Arc<StateMemory>,
+    memory: ProducerMemory,
     /// The memory of the producers in all loaded logs.
     holdings: Arc<Mutex<Vec<Holding>>>,
 }
 
 impl Finder {
-    fn new(config: Arc<LogConfig>, memory: &Arc<StateMemory>, holdings: &Arc<Mutex<Vec<Holding>>>) -> Self {
+    fn new(config: Arc<LogConfig>, memory: &ProducerMemory, holdings: &Arc<Mutex<Vec<Holding>>>) -> Self {
         Self {
             config,
             found: Arc::default(),
             futures: Arc::default(),
             damaged: Mutex::default(),
             missing: Mutex::default(),
-            memory: Arc::clone(memory),
+            memory: memory.clone(),
             holdings: Arc::clone(holdings),
         }
     }
@@ -148,6 +144,7 @@ impl Finder {
         Box::new(OneLog {
             config: Arc::clone(&self.config),
             producers: ProducerTable::default(),
+            memory: self.memory.clone(),
             holding: self.memory.holding(),
             holdings: Arc::clone(&self.holdings),
             found: Arc::clone(found),
@@ -183,6 +180,7 @@ impl Loader for Finder {
 struct OneLog {
     config: Arc<LogConfig>,
     producers: ProducerTable,
+    memory: ProducerMemory,
     holding: Holding,
     holdings: Arc<Mutex<Vec<Holding>>>,
     found: Arc<Mutex<Vec<Found>>>,
@@ -200,23 +198,15 @@ impl PartitionLoader for OneLog {
 
     fn batch(&mut self, header: &BatchHeader, control: Option<&Batch>) {
         replay_batch(&mut self.producers, header, control);
-        count_memory(&mut self.producers, &mut self.holding);
+        self.memory.count(&mut self.producers, &mut self.holding);
     }
 
     fn done(mut self: Box<Self>, log: Log) {
-        count_memory(&mut self.producers, &mut self.holding);
+        self.memory.count(&mut self.producers, &mut self.holding);
         if self.holding.bytes() > 0 {
             self.holdings.lock().push(self.holding);
         }
         self.found.lock().push(Found { log, producers: self.producers });
-    }
-}
-
-/// Counts the memory of a table. Forgets producers while the node is far above its limit.
-pub(crate) fn count_memory(producers: &mut ProducerTable, holding: &mut Holding) {
-    holding.set(producers.memory());
-    while holding.is_excessive() && producers.forget_older_half() {
-        holding.set(producers.memory());
     }
 }
 
@@ -257,9 +247,9 @@ fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Op
 }
 
 /// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and
-/// returns the first error beside the producers. `limit` is the node's memory for producers in bytes.
-pub(crate) fn replay(log: &Log, limit: usize) -> (ProducerTable, Option<Fault>) {
-    let mut holding = StateMemory::new(MemoryPart::Producers, limit).holding();
+/// returns the first error beside the producers.
+pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Option<Fault>) {
+    let mut holding = memory.for_loading().holding();
     let reader = log.reader();
     let mut error = None;
     let mut at_start = || reader.producers_at_start().map_err(|fault| error = Some(fault)).ok()?;
@@ -273,7 +263,7 @@ pub(crate) fn replay(log: &Log, limit: usize) -> (ProducerTable, Option<Fault>) 
             Ok(batch) => {
                 next = batch.header.next_offset();
                 replay_batch(&mut producers, &batch.header, Some(&batch));
-                count_memory(&mut producers, &mut holding);
+                memory.count(&mut producers, &mut holding);
             }
             Err(ReadError::Fault(fault)) => {
                 error = error.or(Some(fault));

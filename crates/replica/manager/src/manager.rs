@@ -49,6 +49,7 @@ pub struct ReplicaManager {
     losses: Arc<Counter>,
     newly_held: Arc<NewlyHeld>,
     cleaner: Arc<Cleaner>,
+    state_memory: Arc<StateMemory>,
     /// The ticks until which the schema registry of any broker has claimed its topic.
     schemas_claimed_until: Mutex<Millis>,
 }
@@ -59,16 +60,15 @@ impl ReplicaManager {
     /// loaded starts offline, if another dir works.
     ///
     /// # Errors
-    /// The fault of the last dir, if none can be loaded; a lack of file descriptors; [`Fault::Duplicate`] if
-    /// two dirs have the same partition.
+    /// The fault of the last dir, if none can be loaded, or a lack of file descriptors.
     pub fn open(
         options: ReplicaOptions,
         dirs: Vec<LogDir>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, Fault> {
         let watchdog = Worker::default();
-        options.metrics.memory.add(MemoryPart::Producers.name(), &options.producer_memory, StateMemory::used);
-        let (dirs, logs) = load::load(dirs, &options, &watchdog.alarm)?;
+        options.metrics.memory.add(MemoryPart::ClientState.name(), &options.state_memory, StateMemory::used);
+        let (dirs, logs) = load::load(dirs, &options, &clock, &watchdog.alarm)?;
         let parts = Parts::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
@@ -93,6 +93,7 @@ impl ReplicaManager {
             losses,
             newly_held,
             cleaner,
+            state_memory: options.state_memory,
             schemas_claimed_until: Mutex::default(),
         };
         manager.start_threads().map_err(|source| {
@@ -107,6 +108,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.parts.in_sync.metrics
+    }
+
+    /// Returns the memory that the producers share with the coordinators.
+    #[must_use]
+    pub fn state_memory(&self) -> Arc<StateMemory> {
+        Arc::clone(&self.state_memory)
     }
 
     fn start_threads(&self) -> std::io::Result<()> {

@@ -32,7 +32,7 @@ pub enum CopyError {
     /// The disk is full, hangs or has failed.
     #[error("the disk of this cluster's leader is full or fails. See that broker's log")]
     Disk,
-    /// The copied producers and open transactions exceed their part of the memory.
+    /// The copied producers and open transactions have filled the memory for the state of clients.
     #[error("this cluster's leader has no memory for more producers of the source. Give it more")]
     Memory,
 }
@@ -70,7 +70,7 @@ impl Replica {
             if !owned.partition.accepts_copy(seen.leader_epoch, seen.offset) {
                 return Err(CopyError::OutOfDate);
             }
-            if owned.producer_memory.is_excessive() {
+            if !owned.producer_memory.has_room_for(0) {
                 return Err(CopyError::Memory);
             }
             if let Some(start) = start {
@@ -229,7 +229,8 @@ impl Replica {
             let header = &batch.header;
             let outcome = if header.is_control() { TransactionEnd::of(batch) } else { None };
             let epoch = header.partition_leader_epoch;
-            owned.partition.copied((now, wall), &BatchInfo::from(header), epoch, outcome, effects);
+            let facts = BatchInfo::from(header);
+            owned.partition.copied((now, facts.first_appended(wall)), &facts, epoch, outcome, effects);
             bytes += batch.bytes.len();
         }
         owned.count_appended(bytes);

@@ -18,19 +18,18 @@ pub struct ReplicaOptions {
     /// Number of appended bytes after which a checkpoint is written early. This limits the work of a restart
     /// after a kill.
     pub checkpoint_bytes: u64,
-    /// The memory for the producers of all partitions.
-    pub producer_memory: Arc<StateMemory>,
+    /// The memory for the producers of all partitions. The coordinators share it.
+    pub state_memory: Arc<StateMemory>,
 }
 
 impl ReplicaOptions {
     /// Returns the options of a broker with this configuration.
     #[must_use]
     pub fn of(config: Arc<BrokerConfig>) -> Self {
-        let producer_memory =
-            StateMemory::new(MemoryPart::Producers, config.memory.of(MemoryPart::Producers));
+        let state_memory = StateMemory::new(config.memory.of(MemoryPart::ClientState));
         Self {
             config,
-            producer_memory,
+            state_memory,
             metrics: Arc::default(),
             offline_dirs: Vec::new(),
             checkpoint_bytes: 64 << 20,

@@ -12,6 +12,7 @@ use ottla_replica_core::{AbortedTransaction, Effects, ProducerTable};
 use ottla_storage::{Fault, Log};
 use ottla_types::Offset;
 
+pub(crate) use self::memory::ProducerMemory;
 use crate::{
     Replica, load,
     replica::{Owned, Place},
@@ -74,7 +75,7 @@ impl Replica {
     /// read.
     pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
         let dir = &self.place().dir;
-        let (producers, error) = dir.activity.run_long(|| load::replay(log, dir.producer_memory.limit()));
+        let (producers, error) = dir.activity.run_long(|| load::replay(log, &dir.producer_memory));
         *is_incomplete = error.is_some();
         self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
         if let Some(fault) = error {

@@ -2,21 +2,21 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use ottla_replica_core::EarlyExpiry;
+use ottla_config::StateKind;
 use ottla_storage::in_parallel;
-use ottla_types::{FirstFew, Millis, millis};
+use ottla_types::{Millis, millis};
 use parking_lot::Mutex;
 
 use crate::{
-    DiskState, ReplicaOptions, dirs::Dir, disk_space, hosting::Hosting, parts::Parts, retention::Retention,
-    unstored,
+    DiskState, ReplicaOptions, dirs::Dir, disk_space, failover, hosting::Hosting, parts::Parts,
+    retention::Retention, unstored,
 };
 
 /// Longest time between two runs, in ms. Jobs without a timer run this often.
 const TICK_MS: i64 = 1_000;
 
-/// Number of checks within `ottla.producer.id.expiration.min.ms`, while the memory for producers is short.
-const EARLY_CHECKS: i64 = 8;
+/// Number of checks within `ottla.producer.id.expiration.min.ms`, while memory is short.
+const EARLY_CHECKS: i64 = 16;
 
 /// Time of a job that runs at intervals.
 struct Timer {
@@ -107,11 +107,12 @@ impl Upkeep {
                 timers.checkpoint.next = now;
             }
             let Timers { checkpoint, high_watermarks, producers, early_producers } = &mut *timers;
-            let is_early = dir.producer_memory.is_filling() && early_producers.is_due(now);
+            let is_short = dir.producer_memory.shared.is_short_for(StateKind::Producers);
+            let is_early = is_short && early_producers.is_due(now);
             (checkpoint.is_due(now), high_watermarks.is_due(now), producers.is_due(now) || is_early)
         };
         if producers {
-            self.expire_producers(now);
+            self.expire_producers();
         }
         if checkpoint {
             self.checkpoint_logs();
@@ -123,36 +124,22 @@ impl Upkeep {
         millis(next.clamp(1, TICK_MS))
     }
 
-    fn expire_producers(&self, now: Millis) {
+    fn expire_producers(&self) {
         let registry = &self.parts.registry;
         let after_ms = registry.config().producer_id_expiration_ms.into();
-        let early = EarlyExpiry {
-            now,
-            earliest: registry.clock.earliest(),
-            retry_ms: registry.config().producer_id_expiration_min_ms,
-            lacks_memory: self.dir.producer_memory.is_filling(),
-        };
-        let mut forgetful = FirstFew::default();
         registry.each_in(&self.dir, |replica| {
-            replica.with(|owned| {
-                owned.expire_producers(after_ms, early);
-                if owned.partition.producers().has_forgotten() {
-                    forgetful.push(replica.name());
-                }
-            });
+            replica.with(|owned| owned.expire_producers(after_ms, &self.dir.producer_memory));
         });
-        if forgetful.count() > 0 {
-            tracing::warn!(
-                "The replicas of {forgetful} have forgotten producers for lack of memory. As leaders, they \
-                 refuse unknown producers with older ids for some time. Give the node more memory \
-                 (ottla.memory.bytes)"
-            );
-        }
     }
 
-    /// Accepts no appends on a full disk, and deletes old segments there.
+    /// Accepts no appends on a full disk, hands its leaderships over, and deletes old segments there.
     fn check_disk_space(&self) {
-        let Some(full) = disk_space::check(&self.dir) else { return };
+        let was_full = !self.dir.space().accepts(false);
+        let full = disk_space::check(&self.dir);
+        if was_full {
+            failover::follow_disk_space(&self.parts, &self.dir);
+        }
+        let Some(full) = full else { return };
         self.retention.make_room();
         if full.is_new {
             disk_space::report(&self.dir, &full, &self.parts.registry, self.hosting.lock().unhosted());

@@ -396,7 +396,7 @@ impl Appending<'_> {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
         // The client would count an earlier refused batch as written if this one were appended.
-        if self.ctx.client.has_unknown_refusals.load(Ordering::Relaxed) {
+        if self.ctx.now.0 < self.ctx.client.unknown_refusals_until.load(Ordering::Relaxed) {
             return Err(ProduceRefusal::no_memory());
         }
         self.append(hosted, topic, partition, Origin::Client)
@@ -413,7 +413,8 @@ impl Appending<'_> {
         let mut known = self.handler.refused.lock();
         if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
             // A flood of new producers must not displace the refusals of other producers.
-            self.ctx.client.has_unknown_refusals.store(true, Ordering::Relaxed);
+            let until = self.ctx.now.plus(Refused::REMEMBERED_MS);
+            self.ctx.client.unknown_refusals_until.store(until.0, Ordering::Relaxed);
             return refusal;
         }
         // Each partition gets a copy. The start of a huge name shows that no topic has it.

@@ -32,12 +32,9 @@ pub enum MemoryPart {
     Queues,
     /// The key maps of compaction.
     Compaction,
-    /// The state of idempotent producers in all partitions.
-    Producers,
-    /// Groups and their offsets.
-    Groups,
-    /// Transactional ids.
-    Transactions,
+    /// Producer ids, groups with their offsets, and transactional ids. This part also gets the memory that
+    /// the other parts leave.
+    ClientState,
     /// Memtables and block caches of RocksDB.
     RocksDb,
     /// Records that the console reads, and its pages until they are sent.
@@ -60,7 +57,7 @@ pub(super) struct Size {
 
 impl MemoryPart {
     /// All parts, in the order of their declaration.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 18] = [
         Self::Requests,
         Self::Responses,
         Self::BufferPools,
@@ -73,9 +70,7 @@ impl MemoryPart {
         Self::ShareSessions,
         Self::Queues,
         Self::Compaction,
-        Self::Producers,
-        Self::Groups,
-        Self::Transactions,
+        Self::ClientState,
         Self::RocksDb,
         Self::Console,
         Self::RemoteCache,
@@ -98,9 +93,7 @@ impl MemoryPart {
             Self::ShareSessions => "share_sessions",
             Self::Queues => "queues",
             Self::Compaction => "compaction",
-            Self::Producers => "producers",
-            Self::Groups => "groups",
-            Self::Transactions => "transactions",
+            Self::ClientState => "client_state",
             Self::RocksDb => "rocksdb",
             Self::Console => "console",
             Self::RemoteCache => "remote_cache",
@@ -136,9 +129,7 @@ impl MemoryPart {
             Self::ShareSessions => (1, 0, Some(64)),
             Self::Queues => (6, 0, Some(512)),
             Self::Compaction => (6, 2, Some(128)),
-            Self::Producers => (10, 4, None),
-            Self::Groups => (8, 4, None),
-            Self::Transactions => (3, 1, None),
+            Self::ClientState => (21, 0, None),
             Self::RocksDb => (0, 5 * dirs, Some(5 * dirs)),
             Self::Console => (3, 2, Some(64)),
             Self::RemoteCache => (10, 8, Some(256)),

@@ -28,10 +28,19 @@ fn leaves_room_for_the_program_in_each_budget() {
     for mib in [64, 100, 128, 512, 2048, 8191, 8192, 1 << 20] {
         let loaded = in_container(mib, &[]);
         let sum: usize = loaded.broker.memory.parts().map(|(_, bytes)| bytes).sum();
-        assert!(sum <= mib * MIB / 5 * 4, "{sum} bytes of {mib} MiB");
-        let all: usize = MemoryPart::ALL.map(|part| loaded.broker.memory.of(part)).iter().sum();
+        assert!(sum <= mib * MIB * 4 / 5, "{sum} bytes of {mib} MiB");
+        let tiered = in_container(mib, &["ottla.remote.storage.url=s3://b/p"]).broker.memory;
+        let all: usize = MemoryPart::ALL.map(|part| tiered.of(part)).iter().sum();
         assert!(all < mib * MIB, "{all} bytes of {mib} MiB with tiered storage");
         assert_eq!(loaded.warnings, [""; 0]);
+    }
+}
+
+#[test]
+fn gives_the_rest_of_the_budget_to_the_state_of_clients() {
+    for mib in [512, 2048, 8192, 1 << 16] {
+        let memory = in_container(mib, &[]).broker.memory;
+        assert_eq!(memory.parts().map(|(_, bytes)| bytes).sum::<usize>(), mib * MIB * 4 / 5);
     }
 }
 

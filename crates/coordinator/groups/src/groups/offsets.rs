@@ -19,9 +19,8 @@ impl Groups {
         command: OffsetsCommand,
     ) -> Decided {
         match command {
-            OffsetsCommand::Commit(commit) => self.commit(ctx, from, &commit, None, true),
-            OffsetsCommand::CommitKnown(commit) => self.commit(ctx, from, &commit, None, false),
-            OffsetsCommand::TxnCommit(txn) => self.commit(ctx, from, &txn.commit, Some(txn.producer), true),
+            OffsetsCommand::Commit(commit) => self.commit(ctx, from, &commit, None),
+            OffsetsCommand::TxnCommit(txn) => self.commit(ctx, from, &txn.commit, Some(txn.producer)),
             OffsetsCommand::EndTransaction(end) => self.end_transaction(ctx, from, &end),
             OffsetsCommand::Fetch(fetch) => Decision::answer(from, Answer::OffsetFetch(self.fetch(&fetch))),
             OffsetsCommand::Positions(Positions(id)) => {
@@ -44,7 +43,6 @@ impl Groups {
         from: Token,
         commit: &OffsetCommit,
         producer: Option<(ProducerId, ProducerEpoch)>,
-        may_grow: bool,
     ) -> Decided {
         let group = self.groups.get(&commit.group_id);
         let is_first =
@@ -64,8 +62,7 @@ impl Groups {
                 if let (Some(Members::Classic(group)), None) = (members, producer) {
                     group.restart_session_after_commit(&mut turn, &commit.member_id);
                 }
-                let only = if may_grow { None } else { group.map(|group| &group.offsets) };
-                let errors = offsets::commit(&mut turn, commit, only);
+                let errors = offsets::commit(&mut turn, commit);
                 // If later commits postpone the expiry, this check schedules the next one.
                 let in_ms = commit.retention_time_ms.unwrap_or(turn.config.offsets_retention_ms);
                 // A commit without records creates no group, and its timer would take uncounted memory.
@@ -79,7 +76,7 @@ impl Groups {
             let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
             turn.records.extend(offsets.map(|offset| Record::Pending { producer, offset }));
         }
-        let first_of = (is_first && may_grow && error == ErrorCode::NONE).then(|| commit.group_id.clone());
+        let first_of = (is_first && error == ErrorCode::NONE).then(|| commit.group_id.clone());
         turn.answer(from, Answer::OffsetCommit(OffsetCommitAnswer { error, topics, first_of }));
         turn.finish()
     }

@@ -6,11 +6,6 @@ use super::{ModernGroup, Profile, Rules};
 use crate::memory::{ENTRY, MEMBER, MEMBER_MAPS, text, texts};
 
 impl<K: Rules> ModernGroup<K> {
-    /// True if the group has a member with one of these ids.
-    pub(crate) fn knows_member(&self, member_id: &str, instance_id: Option<&Arc<str>>) -> bool {
-        self.profiles.contains_key(member_id) || instance_id.is_some_and(|id| self.statics.contains_key(id))
-    }
-
     /// Estimates the bytes of the members and their assignments.
     pub(crate) fn memory(&self) -> usize {
         let member = |(id, profile): (&Arc<str>, &Arc<Profile<K>>)| {

@@ -14,6 +14,7 @@ use ottla_codec::{
     },
     persisted::metadata::{MetadataRecord, RemoveTopicRecord},
 };
+use ottla_config::{Creator, StateKind, StateMemory};
 use ottla_metadata::Fact;
 use ottla_transactions::{
     DescribeTransaction, EndTxn, InitProducerId, ListTransactions, Producer, ProducerAnswer, ProducerIds,
@@ -219,6 +220,44 @@ async fn completes_when_every_partition_has_its_marker() {
     pass(100).await;
     assert_eq!(brokers.take(), ["3: t-1 commit"]);
     assert_eq!(state(&coordinators).await, State::CompleteCommit);
+}
+
+#[tokio::test(start_paused = true)]
+async fn expires_the_oldest_idle_ids_only_when_memory_is_short() {
+    const HOUR_MS: u64 = 3_600_000;
+    let config = TransactionsConfig { max_timeout_ms: i32::MAX, ..TransactionsConfig::default() };
+    let coordinators = start_with(config, &MemoryLog::new(), &Arc::default());
+    let memory = StateMemory::new(80_000);
+    coordinators.limit_to(memory.clone());
+    coordinators.apply_image(&image());
+    let init = async |number: usize| {
+        let id = format!("{number:03}");
+        let init = InitProducerId { transactional_id: id.as_str().into(), timeout_ms: 1000, expected: None };
+        coordinators.submit_for(Some(&Creator::Mirror("any")), &id, init).outcome().await.map(drop)
+    };
+    let ids = async || coordinators.list(ListTransactions::default()).await.expect("loaded");
+    let open = InitProducerId { transactional_id: "x".into(), timeout_ms: 1 << 30, expected: None };
+    assert!(coordinators.submit("x", open).outcome().await.is_ok());
+    assert_eq!(coordinators.join(producer(0), partitions(), true).await, [ErrorCode::NONE; 2]);
+    pass(1).await;
+    for number in 0..160 {
+        assert_eq!(init(number).await, Ok(()));
+        pass(1).await;
+    }
+    let mut groups = memory.holding(StateKind::Groups);
+    groups.set(16_000);
+    pass(23 * HOUR_MS).await;
+    assert_eq!(init(160).await, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    assert_eq!(ids().await.len(), 161, "no id expires within a day");
+    groups.set(0);
+    pass(2 * HOUR_MS).await;
+    assert_eq!(ids().await.len(), 161, "no id expires while memory is free");
+    groups.set(16_000);
+    pass(HOUR_MS).await;
+    let left = ids().await;
+    assert_eq!((&*left[0].transactional_id, left.len()), ("039", 122));
+    assert_eq!(state(&coordinators).await, State::Ongoing);
+    assert_eq!(init(160).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

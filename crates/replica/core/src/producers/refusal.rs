@@ -33,12 +33,6 @@ pub enum ProducerRefusal {
         /// Offset at which the batch would have been appended.
         offset: Offset,
     },
-    /// The batch may be a retry, but the producer was forgotten for lack of memory.
-    #[error("Producer {producer_id} may have been forgotten for lack of memory, so its batch must wait")]
-    Forgotten {
-        /// Producer of the batch.
-        producer_id: ProducerId,
-    },
     /// The first batch of a new epoch has another sequence than 0.
     #[error(
         "Invalid sequence number for new epoch of producer {producer_id} at offset {offset}: {epoch} (request epoch), \
@@ -99,7 +93,6 @@ impl ProducerRefusal {
         match self {
             Self::Gap { .. } | Self::NewEpochNotAtZero { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
             Self::Unknown { .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
-            Self::Forgotten { .. } => ErrorCode::NOT_ENOUGH_REPLICAS,
             Self::OldEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             Self::OldCoordinator { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
             Self::OutsideTransaction { .. } => ErrorCode::INVALID_TXN_STATE,

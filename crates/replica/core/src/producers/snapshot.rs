@@ -3,23 +3,21 @@
 //! The format is version 2, with big-endian numbers:
 //! - `u8` version
 //! - `u32` number of producers. They are sorted, and each is [packed] with the previous one as its base.
-//! - `u32` 1 if producers were forgotten, else 0. Their highest id and last append (ms) follow as `i64`.
+//! - `u32` number of unused entries of 16 bytes, which only earlier builds wrote.
 //! - `u32` number of ended transactions whose marker is not replicated. Each has `i64` first and last offset.
 //! - `u32` number of aborted transactions. Each has `i64` producer id, first, last and last stable offset.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use ottla_types::Millis;
 
 use super::{
     AbortedTransaction, ProducerTable,
     entry::ProducerState,
-    memory::Forgotten,
     packed::{self, Base, Packed},
 };
 
 const VERSION: u8 = 2;
 const PACKED_MIN: usize = 4;
-const FORGOTTEN: usize = 16;
+const UNUSED: usize = 16;
 const UNREPLICATED: usize = 16;
 const ABORTED: usize = 32;
 
@@ -50,11 +48,7 @@ impl ProducerTable {
             out.put_slice(Packed::new(base, id, &producer).as_slice());
             base = Base::of(id, &producer);
         }
-        put_count(&mut out, self.forgotten.iter().len());
-        if let Some(Forgotten { max_id, last_append }) = self.forgotten {
-            out.put_i64(max_id);
-            out.put_i64(last_append.0);
-        }
+        put_count(&mut out, 0);
         put_count(&mut out, self.transactions.unreplicated.len());
         for (first, last) in &self.transactions.unreplicated {
             out.put_i64(*first);
@@ -91,9 +85,8 @@ impl ProducerTable {
             }
             table.producers.insert(id, &producer);
         }
-        if count(from, FORGOTTEN)? > 0 {
-            table.forgotten = Some(Forgotten { max_id: from.get_i64(), last_append: Millis(from.get_i64()) });
-        }
+        let unused = count(from, UNUSED)?;
+        from.advance(unused * UNUSED);
         for _ in 0..count(from, UNREPLICATED)? {
             let first = from.get_i64();
             table.transactions.unreplicated.insert(first, from.get_i64());

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::TopicConfig;
-use ottla_metadata::{Partition as Assigned, Topic, directory};
+use ottla_metadata::{Image, Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
 use ottla_replica_core::{LeaderEpochs, Partition, hosting::FoundCopy, recovery::Loss};
 use ottla_storage::Log;
@@ -167,7 +167,7 @@ impl Hosting {
     /// [`forget_choice`](Self::forget_choice) if the log is not created.
     pub(super) fn choose_dir(&mut self, name: &TopicPartition, assigned_dir: Uuid) -> Option<Arc<Dir>> {
         if self.unremoved.iter().any(|(replica, _)| replica.name == *name) {
-            // With two logs of one name, no start succeeds.
+            // The next start could take the old log for the new one.
             return None;
         }
         let config = self.parts.registry.config();
@@ -201,7 +201,7 @@ impl Hosting {
             dir.path().display()
         );
         dir.check(dir.storage.promote(&log))?;
-        let (producers, error) = load::replay(&log, dir.producer_memory.limit());
+        let (producers, error) = load::replay(&log, &dir.producer_memory);
         if let Some(fault) = error {
             dir.fail(&fault);
         }
@@ -224,6 +224,33 @@ impl Hosting {
             }
         }
         None
+    }
+
+    /// Keeps one log of each partition. A dir that returns from a failure can have an old log of a partition
+    /// that this broker has got again meanwhile. The controller knows the dir of the new one, unless this
+    /// broker has stopped before it could tell. Then the log with the later records stays.
+    pub(super) fn put_duplicates_aside(&mut self, image: &Image) {
+        let node = self.parts.registry.node;
+        let is_assigned = |(dir, found): &(Arc<Dir>, Found)| {
+            let name = found.log.partition();
+            let assigned = image.partition(&name.topic, name.partition).and_then(|it| it.directory_of(node));
+            assigned.is_some() && assigned == dir.id()
+        };
+        let rank = |one: &(Arc<Dir>, Found)| {
+            let log = &one.1.log;
+            let is_of_topic = image.topic(&log.partition().topic).is_some_and(|it| it.id == log.topic_id());
+            (is_assigned(one), is_of_topic, log.epochs().last().map(|(epoch, _)| *epoch), log.log_end())
+        };
+        for mut other in std::mem::take(&mut self.logs.duplicates) {
+            if let Some(kept) = self.logs.found.get_mut(other.1.log.partition())
+                && rank(&other) > rank(kept)
+            {
+                std::mem::swap(kept, &mut other);
+            }
+            put_aside(&other.0, other.1.log, "another log dir has a newer log of this partition");
+        }
+        // An old log that cannot be opened stays where it is, but must not keep the new one offline.
+        self.logs.damaged.retain(|name| !self.logs.found.get(name).is_some_and(is_assigned));
     }
 
     /// Puts aside the logs that have no replica in the first image. Their topics were deleted, or moved to

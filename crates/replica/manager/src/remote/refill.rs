@@ -43,7 +43,8 @@ impl Held {
             // After an error, the log may still have the first batches.
             for batch in batches.iter().filter(|batch| batch.header.base_offset < log.log_end()) {
                 let epoch = batch.header.partition_leader_epoch;
-                owned.partition.replicated(wall, &BatchInfo::from(&batch.header), epoch, None, effects);
+                let facts = BatchInfo::from(&batch.header);
+                owned.partition.replicated(facts.first_appended(wall), &facts, epoch, None, effects);
             }
             written.map(drop)
         })

@@ -123,7 +123,7 @@ impl Replica {
         if !effects.moved {
             return Wakeup::default();
         }
-        owned.count_producers();
+        owned.count_producers(&self.place().dir.producer_memory);
         let mut view = View::of(&owned.partition);
         let before = {
             let mut published = self.view.lock();

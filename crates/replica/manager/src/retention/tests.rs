@@ -23,7 +23,9 @@ impl Disk {
         let meta = MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: None };
         meta.format(temporary.path()).expect("formats");
         let storage = LogDir::open(temporary.path(), DirOptions::default(), Arc::new(SystemClock::new()));
-        let dir = Dir::open(0, storage.expect("opens"), options, &Arc::default()).expect("opens");
+        let dir =
+            Dir::open(0, storage.expect("opens"), options, Arc::new(SystemClock::new()), &Arc::default())
+                .expect("opens");
         let log = dir.create(&TopicPartition::new("t", 0), TopicId::METADATA, Arc::default());
         let registry = Registry::new(Arc::clone(&options.config), Arc::new(SystemClock::new()));
         Self {

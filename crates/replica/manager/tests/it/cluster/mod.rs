@@ -229,7 +229,7 @@ impl Cluster {
         let path = self.dirs[&node].path();
         let dir = LogDir::open(path, DirOptions::default(), self.clock.clone()).expect("opens");
         let mut options = ReplicaOptions::new(node);
-        options.producer_memory = crate::producers::small_memory();
+        options.state_memory = crate::producers::small_memory();
         let config = Arc::make_mut(&mut options.config);
         config.replica_lag_time_max_ms = self.lag_ms;
         config.replica_fetch.wait_max_ms = self.wait_max_ms;
