@@ -73,6 +73,23 @@ def fill_with_other_file(log_dir: Path, leave: int) -> None:
         other.truncate(max(0, other.tell() - leave))
 
 
+def test_moves_leaders_only_while_others_can_take_writes(new_watched):
+    machines = new_watched("1+3")
+    client, (first, second, third) = Client(machines), machines.brokers
+    client.create("bulk", [[first.number, second.number, third.number]], {"min.insync.replicas": "2"})
+    checks.until_in_sync(machines, client, {"bulk"})
+    state = lambda: client.partitions(third, "bulk")[BULK]
+    with machines.disks[first].filled():
+        machines.until("another leader", lambda: state()["LeaderId"] == second.number)
+        assert client.produce(BULK, build_batch([b"accepted"])) == 0
+        with machines.disks[second].filled():
+            machines.until("a line about the second full disk", lambda: IS_FULL in second.log)
+            machines.watch(seconds=3)
+            assert state()["LeaderId"] == second.number
+            assert len(checks.read_to(machines, client, BULK, 1).records) == 1
+    checks.until_in_sync(machines, client, {"bulk"})
+
+
 def test_sets_the_metric_only_while_the_disk_is_full(new_watched):
     machines = new_watched("1")
     operator, node = Operator(machines, {}), machines.nodes[1]

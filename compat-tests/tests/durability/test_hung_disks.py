@@ -1,8 +1,8 @@
 """A disk that does not answer stops only its own replicas. They return by themselves. Nodes have two worker threads."""
 
-import socket
 import time
 from collections import defaultdict
+from contextlib import ExitStack
 
 import pytest
 
@@ -164,12 +164,6 @@ class Scene:
         return others == [first, first]
 
 
-def has_failed(connection: Connection) -> bool:
-    """Waits for the end of a write. A task that is stuck in the kernel cannot respond, so its connection is closed."""
-    is_closed = not connection.socket.recv(1, socket.MSG_PEEK)
-    return is_closed or error_in(connection.response()) == KAFKA_STORAGE_ERROR
-
-
 def two_dirs(new_watched, times: dict[str, str]) -> Scene:
     machines = new_watched("3", overrides=times, two_dirs=(1,))
     return Scene(machines, machines.nodes[1])
@@ -287,21 +281,47 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
     assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
 
 
+@pytest.mark.parametrize("acks", [-1, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize("disk", [Disk, pytest.param(LayeredDisk, marks=pytest.mark.long)], ids=["write", "sync"])
-def test_refuses_requests_when_a_single_node_hangs(new_watched, disk):
+def test_fails_only_new_requests_when_a_single_node_hangs(new_watched, disk, acks):
     machines = new_watched("1", overrides=SHORT, disk=disk)
     node, client, partition = machines.nodes[1], Client(machines), HUNG[0]
     client.create("hung", [[1]])
     client.produce(partition, build_batch([b"before"]))
-    with Connection(node) as stuck, machines.disks[node].frozen():
-        stuck.send(requests.produce(8, "hung", build_batch([b"stuck"])))
-        machines.until("a line about the hung dir", lambda: HANGS in node.log)
-        for request in (requests.produce(8, "hung", build_batch([b"refused"])), requests.fetch(11, "hung")):
-            assert error_in(client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
-        assert has_failed(stuck)
+    with Connection(node) as stuck:
+        with machines.disks[node].frozen():
+            stuck.send(Request("Produce", 8, produce_body({partition: build_batch([b"stuck"])}, acks=acks)))
+            machines.until("a line about the hung dir", lambda: HANGS in node.log)
+            for request in (requests.produce(8, "hung", build_batch([b"refused"])), requests.fetch(11, "hung")):
+                assert error_in(client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
+            machines.watch(seconds=1)
+        assert error_in(stuck.response()) == 0
     end = client.produce(partition, build_batch([b"after"])) + 1
     values = [record.value for record in checks.read_to(machines, client, partition, end).records]
-    assert values in ([b"before", b"stuck", b"after"], [b"before", b"after"])
+    assert values == [b"before", b"stuck", b"after"]
+
+
+@pytest.mark.parametrize("layout", ["1+3", pytest.param("3", marks=pytest.mark.long)])
+def test_moves_no_leader_when_all_disks_pause(new_watched, layout):
+    machines = new_watched(layout, overrides=DEFAULT | {HANG_TIMEOUT: "2000"})
+    client, brokers = Client(machines), machines.brokers
+    numbers = [node.number for node in brokers]
+    client.create("hung", [numbers[index:] + numbers[:index] for index in range(3)])
+    checks.until_in_sync(machines, client, {"hung"})
+    before = client.partitions(brokers[0], "hung")
+    with ExitStack() as connections:
+        stuck = [connections.enter_context(Connection(node)) for node in brokers]
+        with ExitStack() as frozen:
+            for node in brokers:
+                frozen.enter_context(machines.disks[node].frozen())
+            for partition, connection in zip(HUNG, stuck):
+                connection.send(Request("Produce", 8, produce_body({partition: build_batch([b"stuck"])})))
+            machines.until("lines about the hung dirs", lambda: all(HANGS in node.log for node in brokers))
+            # The leaders would leave a single hung disk in this time.
+            machines.watch(seconds=6)
+        assert [error_in(connection.response()) for connection in stuck] == [0] * 3
+    machines.until("lines about the return", lambda: all(ANSWERS in node.log for node in brokers))
+    assert client.partitions(brokers[0], "hung") == before
 
 
 @pytest.mark.long
@@ -330,12 +350,12 @@ def test_salvages_a_log_that_was_elected_during_a_hang(new_watched):
 
 
 @pytest.mark.long
-def test_fails_wait_for_a_follower_when_the_disk_hangs(new_watched):
+def test_fails_wait_for_a_follower_when_the_leader_moves(new_watched):
     hour = 3_600_000
     times = {HANG_TIMEOUT: "2000", SESSION: str(hour), "replica.lag.time.max.ms": str(hour)}
-    machines = new_watched("1+2", overrides=times)
-    (leader, follower), client = machines.brokers, Client(machines)
-    client.create("hung", [[leader.number, follower.number]])
+    machines = new_watched("1+3", overrides=times)
+    (leader, successor, follower), client = machines.brokers, Client(machines)
+    client.create("hung", [[leader.number, successor.number, follower.number]])
     client.produce(HUNG[0], build_batch([b"before"]))
     follower.pause()
     with Connection(leader) as waiting, Connection(leader) as stuck:

@@ -41,7 +41,7 @@ fn replace(write: Option<Write>) -> Option<Write> {
     SLOT.with(|slot| std::mem::replace(&mut *slot.lock(), write))
 }
 
-/// Runs `work`, which writes to a disk. `disk` is any number that identifies that disk in this process.
+/// Runs `work`, which writes to a disk. `disk` is any number that identifies the log in this process.
 pub fn writing_to<R>(disk: usize, work: impl FnOnce() -> R) -> R {
     let Ok(socket) = SOCKET.try_get() else { return work() };
     let outer = replace(Some(Write { disk, socket }));

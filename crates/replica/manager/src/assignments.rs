@@ -152,6 +152,11 @@ impl Assignments {
         }
     }
 
+    /// True if the controller has accepted all reports, and thereby all withdrawals.
+    pub(crate) fn are_confirmed(&self) -> bool {
+        self.are_required() && *self.left.borrow() == 0
+    }
+
     /// Waits until the controller knows the dirs of all replicas.
     pub(crate) async fn finished(&self) {
         // Fails only if the sender is dropped, and `self` holds it.

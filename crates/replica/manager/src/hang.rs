@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_net::{
-    blocking::{block_in_place, on_disk},
-    writers,
-};
+use ottla_net::blocking::{block_in_place, on_disk};
 use parking_lot::{Condvar, Mutex};
 
 use crate::slow_calls::{DiskCall, SlowCalls};
@@ -34,7 +31,7 @@ pub enum DiskState {
     Stalls,
     /// The disk has hung, and answers again. The replicas have not applied the missed metadata yet.
     Returns,
-    /// An operation takes longer than `ottla.log.dir.hang.timeout.ms`. All requests fail at once.
+    /// An operation takes longer than `ottla.log.dir.hang.timeout.ms`. New requests fail at once.
     Hangs,
 }
 
@@ -83,18 +80,9 @@ impl Activity {
         let running = &self.running[self.turn.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);
         self.note_use();
-        let result = writers::writing_to(self.address(), || self.slow.measure(call, work));
+        let result = self.slow.measure(call, work);
         running.fetch_sub(1, Ordering::Relaxed);
         result
-    }
-
-    /// Closes the connections whose tasks are inside [`run`](Self::run) or [`sync`](Self::sync).
-    pub(crate) fn disconnect_writers(&self) {
-        writers::disconnect(self.address());
-    }
-
-    fn address(&self) -> usize {
-        std::ptr::from_ref(self).addr()
     }
 
     /// Runs a read that may take long on a healthy disk, too. Only the probe then tells whether the disk

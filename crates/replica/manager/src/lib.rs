@@ -40,6 +40,7 @@ mod describe;
 mod dirs;
 mod disk_space;
 mod empty_batch;
+mod failover;
 mod fetcher;
 mod flusher;
 mod follow;

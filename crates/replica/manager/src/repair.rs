@@ -16,7 +16,7 @@ use ottla_storage::{Damage, Fault, Log};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
 pub use self::sources::REPAIR_TAG;
-use self::sources::Sources;
+pub(crate) use self::sources::Sources;
 use crate::{Replica, dirs::Dir, parts::Parts, replica::Withdrawal};
 
 /// Time in ms for which failed reads of a segment do not cause another verification of the whole segment.

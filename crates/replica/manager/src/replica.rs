@@ -84,6 +84,7 @@ pub(crate) enum Withdrawal {
     Hang = 1,
     Repair = 2,
     Loss = 4,
+    Full = 8,
 }
 
 /// Location of a replica's log.
@@ -234,6 +235,10 @@ impl Replica {
 
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.withdrawals.load(Ordering::Acquire) != 0
+    }
+
+    pub(crate) fn is_withdrawn_for(&self, reason: Withdrawal) -> bool {
+        self.withdrawals.load(Ordering::Acquire) & reason as u8 != 0
     }
 
     /// Returns the dir that the controller must know for this replica.

@@ -113,16 +113,12 @@ impl Syncer {
         }
     }
 
-    /// Fails all acknowledgements, because the disk hangs. Their logs are still synced if it returns.
-    pub(crate) fn fail_waiting(&self) {
-        let fail = |job: &Job| job.pending.fail(ErrorCode::KAFKA_STORAGE_ERROR);
-        let mut queue = self.shared.queue.lock();
-        queue.taken.values().for_each(|jobs| jobs.iter().for_each(fail));
-        for jobs in queue.jobs.values_mut() {
-            // Callers retry, so the list would grow. The furthest job stands for all.
-            let furthest = jobs.drain(..).inspect(fail).max_by_key(|job| job.up_to);
-            jobs.extend(furthest);
-        }
+    /// Fails the acknowledgements of a log, because the disk hangs. The log is still synced if it returns.
+    pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
+        let queue = self.shared.queue.lock();
+        let taken = queue.taken.get(&address(log)).into_iter().flat_map(|jobs| jobs.iter());
+        let queued = queue.jobs.get(&address(log)).into_iter().flatten();
+        taken.chain(queued).for_each(|job| job.pending.fail(ErrorCode::KAFKA_STORAGE_ERROR));
     }
 
     /// Completes the queued jobs, then ends the threads.

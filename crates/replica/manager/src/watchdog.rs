@@ -4,14 +4,13 @@ use std::{io, sync::Arc};
 
 use ottla_metadata::directory;
 use ottla_service::Worker;
-use ottla_types::{ErrorCode, millis};
+use ottla_types::millis;
 
 use crate::{
-    Replica,
     dirs::Dir,
+    failover::Failover,
     hang::{Ages, DiskState},
     parts::Parts,
-    replica::Withdrawal,
 };
 
 /// Time between two looks at disks that are in use, and at idle ones, in ms.
@@ -23,6 +22,7 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
     let alarm = Arc::clone(&worker.alarm);
     worker.start("log-watchdog", move || {
         let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
+        let mut failovers: Vec<Failover> = ages.iter().map(|_| Failover::default()).collect();
         let mut before = parts.registry.clock.ticks();
         let mut tick = BUSY_TICK_MS;
         let mut paused_before = 0;
@@ -35,7 +35,7 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
             // A call that the suspension has delayed may end only after this look.
             let paused = millis((slept - passed).max(std::mem::replace(&mut paused_before, slept - passed)));
             for dir in parts.dirs.online() {
-                watch(&parts, dir, &mut ages[dir.number], passed);
+                watch(&parts, dir, &mut ages[dir.number], &mut failovers[dir.number], passed);
                 if let Some(warning) = dir.activity.slow.warning(dir.path(), paused, now) {
                     tracing::warn!("{warning}");
                 }
@@ -45,7 +45,7 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
     })
 }
 
-fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, passed: i64) {
+fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover, passed: i64) {
     if ages.update(&dir.activity, passed) {
         dir.probe();
     }
@@ -59,46 +59,19 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, passed: i64) {
         DiskState::Answers => return,
         DiskState::Returns => return dir.threads.upkeep.alarm.ring(),
         DiskState::Hangs if before != state => {
-            let withdrawn = withdraw(parts, dir);
             tracing::error!(
-                "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. Its requests fail until it answers. \
-                 Replicas that leave their in-sync sets: {withdrawn}. Check the disk and the kernel's log",
+                "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. New requests fail until it \
+                 answers. Check the disk and the kernel's log",
                 dir.path().display()
             );
+            *failover = Failover::default();
+            parts.registry.each_in(dir, |replica| replica.wake_all());
+            parts.registry.next_generation();
         }
-        DiskState::Hangs | DiskState::Stalls => {}
-    }
-    if state == DiskState::Hangs {
-        fail_writes(parts, dir);
+        DiskState::Hangs => failover.advance(parts, dir),
+        DiskState::Stalls => {}
     }
     parts.replication.replace_fetchers_in(dir.number);
-}
-
-/// Ends the waits of all clients that write to a hung dir. Their records may still reach the log.
-fn fail_writes(parts: &Parts, dir: &Dir) {
-    dir.syncer.fail_waiting();
-    parts.registry.each_in(dir, |replica| replica.try_fail_waiting(ErrorCode::KAFKA_STORAGE_ERROR));
-    dir.activity.disconnect_writers();
-}
-
-/// Withdraws the replicas of a dir that other replicas can replace. Returns their number.
-fn withdraw(parts: &Parts, dir: &Dir) -> usize {
-    let image = parts.registry.image();
-    let node = parts.registry.node;
-    let mut count = 0;
-    let is_replaceable = |replica: &Replica| {
-        let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
-        partition.is_some_and(|partition| partition.can_do_without(node))
-    };
-    parts.registry.each_in(dir, |replica| {
-        if is_replaceable(replica) {
-            parts.assignments.set_withdrawn(replica, Withdrawal::Hang, true);
-            count += 1;
-        }
-        replica.wake_all();
-    });
-    parts.registry.next_generation();
-    count
 }
 
 /// Takes the replicas of newly failed dirs out of service.

@@ -38,7 +38,7 @@ const MAX_BYTES: usize = 1 << 20;
 type Link = (Arc<dyn LeaderLink>, Handle);
 
 /// Connections for one attempt of a repair.
-pub(super) struct Sources<'a> {
+pub(crate) struct Sources<'a> {
     parts: &'a Parts,
     replica: &'a Replica,
     /// Returns true once the broker shuts down.
@@ -50,7 +50,7 @@ pub(super) struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) fn new(parts: &'a Parts, replica: &'a Replica, is_stopped: &'a dyn Fn() -> bool) -> Self {
+    pub(crate) fn new(parts: &'a Parts, replica: &'a Replica, is_stopped: &'a dyn Fn() -> bool) -> Self {
         let bucket = replica.tiering().and_then(|_| replica.remote());
         Self { parts, replica, is_stopped, links: HashMap::new(), bucket }
     }
@@ -108,6 +108,13 @@ impl<'a> Sources<'a> {
             }
         }
         false
+    }
+
+    /// True if a broker answers, and the disk of its replica has neither failed nor hangs.
+    pub(crate) fn has_working_disk(&mut self, node: NodeId) -> bool {
+        // No log has this offset, so the broker reads nothing.
+        let answer = self.fetch(node, Offset::MAX, 0);
+        answer.is_some_and(|answer| answer.error_code != ErrorCode::KAFKA_STORAGE_ERROR.0)
     }
 
     /// Fetches batches from a broker, and checks them.

@@ -3,7 +3,7 @@
 //! Each change takes the *turn*, and then the state. An append releases the state while it uses the disk. So
 //! readers, which take only the state, do not wait for that disk.
 
-use ottla_net::blocking;
+use ottla_net::{blocking, writers};
 use ottla_storage::Log;
 use ottla_types::ErrorCode;
 use parking_lot::MutexGuard;
@@ -28,7 +28,7 @@ impl Replica {
     /// Same as [`with`](Self::with), for callers of [`beside_readers`](Self::beside_readers).
     pub(crate) fn in_turn<T>(&self, f: impl FnOnce(&mut Locked<'_>) -> T) -> T {
         let _turn = blocking::lock(&self.turn);
-        f(&mut self.owned.lock())
+        writers::writing_to(self.address(), || f(&mut self.owned.lock()))
     }
 
     /// Same as [`with_unless`](Self::with_unless), for callers of [`beside_readers`](Self::beside_readers).
@@ -38,7 +38,7 @@ impl Replica {
         f: impl FnOnce(&mut Locked<'_>) -> T,
     ) -> Option<T> {
         let _turn = blocking::lock_unless(&self.turn, || self.has_reached(state))?;
-        Some(f(&mut self.owned.lock()))
+        Some(writers::writing_to(self.address(), || f(&mut self.owned.lock())))
     }
 
     /// Calls `work` with the log, and lets readers see the state meanwhile. `None` if the replica is gone.
@@ -59,11 +59,19 @@ impl Replica {
         blocking::lock_unless(&self.owned, || self.has_reached(state)).map(|owned| f(&owned))
     }
 
-    /// Fails the requests that wait for other replicas, unless the state is locked.
-    pub(crate) fn try_fail_waiting(&self, code: ErrorCode) {
+    /// Fails the requests that wait for other replicas, unless the state is locked. The holder of the turn
+    /// cannot respond, so its connection is closed.
+    pub(crate) fn release_writers(&self, code: ErrorCode) {
         if let Some(mut owned) = self.owned.try_lock() {
             owned.fail_waiting(code);
         }
+        if self.turn.is_locked() {
+            writers::disconnect(self.address());
+        }
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
     }
 
     /// True if the disk hangs. If the replica is locked, waits until it is not, or until the disk hangs.
