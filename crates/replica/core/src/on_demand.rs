@@ -9,7 +9,7 @@ use ottla_types::Millis;
 use crate::{ProducerTable, Verifications};
 
 /// A value that takes memory only after its first change.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OnDemand<T>(Option<Box<T>>);
 
 /// A type with a shared value that stands for "no state".

@@ -8,6 +8,7 @@ pub use self::messages::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,
     NO_BROKER_EPOCH,
 };
+use crate::{ProducerTable, on_demand::OnDemand};
 
 /// The leader's knowledge of another replica, from its fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +101,11 @@ pub(crate) struct Leader {
     pub(crate) copies: bool,
     /// True if the log was truncated in this term. Only the leader of a copy does that.
     pub(crate) has_truncated: bool,
+    /// The producers that have written in this term, with their last batches of earlier terms.
+    ///
+    /// A client limits its requests in flight for each broker. While some wait at a paused leader, it can
+    /// send any number of later batches to this one. It then repeats batches older than its last five.
+    pub(crate) inherited: OnDemand<ProducerTable>,
     /// End of the copied batches, while their producers need the markers of a switch. Otherwise it is 0.
     pub(crate) unmarked_end: Offset,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
@@ -144,6 +150,7 @@ impl Leader {
             term_start,
             copies: term.rules.mirror.is_some_and(MirrorState::is_copy),
             has_truncated: false,
+            inherited: OnDemand::default(),
             unmarked_end: 0,
             pending: None,
             awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
