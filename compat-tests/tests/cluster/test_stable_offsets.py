@@ -14,10 +14,11 @@ from harness.clients.rdkafka import commit, produce
 from harness.nodes import view
 from harness.topics import make_topic, reassign
 from harness.waiting import until
+from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.relay import Relay
 
-NOT_COORDINATOR, NEVER = 16, "600000"
+COORDINATOR_LOAD_IN_PROGRESS, NEVER = 14, "600000"
 OVERRIDES = {
     "offsets.topic.num.partitions": "1",
     "offsets.topic.replication.factor": "2",
@@ -59,14 +60,14 @@ def start(cluster):
 
 
 class DefaultConsumer:
-    """A librdkafka consumer with default settings, which knows the coordinator. Only its log is turned on."""
+    """A librdkafka consumer that knows the coordinator. It has default settings, a log, and `isolation`."""
 
-    def __init__(self, coordinator):
+    def __init__(self, coordinator, isolation: str = "read_committed"):
         self.log, self.records = BufferingHandler(100_000), []
         logger = logging.Logger("librdkafka")
         logger.addHandler(self.log)
         config = {"bootstrap.servers": coordinator.bootstrap, "group.id": "g", "debug": "protocol", "logger": logger}
-        self.client = Consumer(config)
+        self.client = Consumer(config | {"isolation.level": isolation})
         self.client.committed([TopicPartition("t", 0)], settings.PATIENCE)
 
     def count(self, text: str) -> int:
@@ -94,7 +95,7 @@ def test_refuses_stable_offsets_when_follower_is_silent(new_cluster):
     coordinator, follower = start(new_cluster("1+2", overrides=OVERRIDES))
     follower.pause()
     assert fetch(coordinator, stable=False) == (0, [1, 1])
-    assert fetch(coordinator, stable=True) == (NOT_COORDINATOR, [])
+    assert fetch(coordinator, stable=True) == (COORDINATOR_LOAD_IN_PROGRESS, [])
     follower.resume()
     until("the stable offsets", lambda: fetch(coordinator, stable=True) == (0, [1, 1]))
 
@@ -103,6 +104,17 @@ def test_consumer_starts_when_a_follower_has_paused(new_cluster):
     coordinator, follower = start(new_cluster("1+2", overrides=OVERRIDES))
     consumer = DefaultConsumer(coordinator)
     follower.pause()
+    consumer.assign(0, until_logged=RECEIVED)
+    follower.resume()
+    consumer.check(0)
+
+
+def test_read_uncommitted_starts_when_a_commit_is_late(new_cluster):
+    coordinator, follower = start(new_cluster("1+2", overrides=OVERRIDES))
+    consumer = DefaultConsumer(coordinator, "read_uncommitted")
+    follower.pause()
+    with Connection(coordinator) as connection:
+        connection.ask(*requests.offset_commit(7, "other", "t", 1))
     consumer.assign(0, until_logged=RECEIVED)
     follower.resume()
     consumer.check(0)

@@ -7,7 +7,7 @@
 //! groups of the consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is on every
 //! partition, because an empty response would mean that nothing is committed.
 //!
-//! Unlike Kafka, NOT_COORDINATOR also lists the partitions of a stable request, see [`to_repeat`].
+//! Unlike Kafka, a response that the client must repeat also lists the partitions, see [`to_repeat`].
 
 mod restored;
 
@@ -61,7 +61,7 @@ fn authorize_single(
     if !ctx.allows(Operation::Describe, Resource::group(&request.group_id)) {
         let refused = Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         return Authorization::refuse(
-            Wanted::single(request).answer(image, version, false, refused).single(version),
+            Wanted::single(request).answer(image, version, refused).single(version),
         );
     }
     let Some(topics) = &mut request.topics else {
@@ -161,10 +161,8 @@ impl Handler for OffsetFetch {
             reply = restored.raise(reply, self.log_ends.clone());
         }
         reply.map(move |outcomes| {
-            let mut answers = wanted
-                .iter()
-                .zip(outcomes)
-                .map(|(wanted, outcome)| wanted.answer(&image, version, stable, outcome));
+            let mut answers =
+                wanted.iter().zip(outcomes).map(|(wanted, outcome)| wanted.answer(&image, version, outcome));
             if has_several_groups(version) {
                 OffsetFetchResponse::default().with_groups(answers.map(Answered::group).collect())
             } else {
@@ -172,6 +170,10 @@ impl Handler for OffsetFetch {
             }
         })
     }
+}
+
+fn has_unstable_offsets(version: i16) -> bool {
+    version >= 7
 }
 
 fn has_several_groups(version: i16) -> bool {
@@ -261,25 +263,20 @@ impl Wanted {
         Fetch { group_id: shared(&self.group_id), member_id, member_epoch, topics, require_stable }
     }
 
-    fn answer(
-        &self,
-        image: &Image,
-        version: i16,
-        stable: bool,
-        outcome: Outcome<OffsetFetchAnswer>,
-    ) -> Answered {
+    fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchAnswer>) -> Answered {
         let mut answer = outcome.unwrap_or_else(|error| OffsetFetchAnswer { error, topics: Vec::new() });
-        // Java consumers before 3.9 fail on COORDINATOR_NOT_AVAILABLE here, though other group requests
-        // use it.
-        if answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE {
-            answer.error = ErrorCode::NOT_COORDINATOR;
+        let is_late = answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE;
+        let must_repeat = is_late || answer.error == ErrorCode::NOT_COORDINATOR;
+        if is_late {
+            // Java before 3.9 and librdkafka give up after the other error, but all clients retry this one.
+            answer.error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
         }
         let topics = match &self.topics {
             // Version 1 has no error for the whole response, so every partition gets the error.
             Some(wanted) if answer.error != ErrorCode::NONE && !has_whole_error(version) => {
                 wanted.iter().map(|(topic, _)| failed(topic, answer.error)).collect()
             }
-            Some(wanted) if answer.error == ErrorCode::NOT_COORDINATOR && stable => {
+            Some(wanted) if must_repeat && has_unstable_offsets(version) => {
                 wanted.iter().map(|(topic, _)| to_repeat(topic)).collect()
             }
             _ if answer.error != ErrorCode::NONE => Vec::new(),
@@ -319,12 +316,12 @@ fn failed(topic: &FetchTopic, error: ErrorCode) -> FetchedTopic {
     FetchedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
-/// Returns partitions that make librdkafka repeat its request after NOT_COORDINATOR.
+/// Returns partitions that make librdkafka repeat its request.
 ///
-/// After this error, librdkafka looks for the coordinator, but repeats the request only if a partition has
-/// UNSTABLE_OFFSET_COMMIT. Otherwise the consumer never starts to read. Kafka rarely sends the error, but
-/// Ottla does so whenever a follower is too slow to confirm the coordinator's leadership. Java and franz-go
-/// stop at the error of the group. Sarama would fail at the partitions, but asks for no stable offsets.
+/// After NOT_COORDINATOR, or if its assignment has changed meanwhile, librdkafka repeats the request only if
+/// a partition has UNSTABLE_OFFSET_COMMIT. Otherwise the consumer never starts to read. Kafka answers at
+/// once, but here the request waits for the followers, so both are more likely. Java and franz-go stop at the
+/// error of the group. Sarama fails with and without the partitions.
 fn to_repeat(topic: &FetchTopic) -> FetchedTopic {
     let mut topic = failed(topic, ErrorCode::UNSTABLE_OFFSET_COMMIT);
     for partition in &mut topic.partitions {
@@ -438,16 +435,16 @@ mod tests {
         assert_eq!((fetch.member_id.as_deref(), fetch.member_epoch), (Some("m"), 4));
         let error = ErrorCode::STALE_MEMBER_EPOCH;
         let stale = Ok(OffsetFetchAnswer { error, topics: Vec::new() });
-        assert_eq!(wanted.answer(&Image::new(), 9, false, stale).group().error_code, error.0);
+        assert_eq!(wanted.answer(&Image::new(), 9, stale).group().error_code, error.0);
     }
 
     /// Returns the error of the group, and the offset and error of each partition, if a request for two
     /// partitions fails.
-    fn failure(version: i16, stable: bool, error: ErrorCode) -> (i16, Vec<(i64, i16)>) {
+    fn failure(version: i16, error: ErrorCode) -> (i16, Vec<(i64, i16)>) {
         let topic = FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0, 1] };
         let topics = Some(vec![(topic, true)]);
         let wanted = Wanted { group_id: GroupId(wire("g")), member_id: None, member_epoch: -1, topics };
-        let answered = wanted.answer(&Image::new(), version, stable, Err(error));
+        let answered = wanted.answer(&Image::new(), version, Err(error));
         if has_several_groups(version) {
             let group = answered.group();
             let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
@@ -461,20 +458,20 @@ mod tests {
     #[test]
     fn version_1_has_the_error_on_every_partition() {
         let error = ErrorCode::NOT_COORDINATOR;
-        assert_eq!(failure(1, false, error), (0, vec![(-1, error.0); 2]));
-        assert_eq!(failure(2, false, error), (error.0, Vec::new()));
+        assert_eq!(failure(1, error), (0, vec![(-1, error.0); 2]));
+        assert_eq!(failure(2, error), (error.0, Vec::new()));
     }
 
     #[test]
     fn lists_partitions_only_when_the_coordinator_is_in_doubt() {
         let unstable = vec![(STORED_OFFSET, ErrorCode::UNSTABLE_OFFSET_COMMIT.0); 2];
         for version in 7..=10 {
-            for error in [ErrorCode::NOT_COORDINATOR, ErrorCode::COORDINATOR_NOT_AVAILABLE] {
-                assert_eq!(failure(version, true, error), (ErrorCode::NOT_COORDINATOR.0, unstable.clone()));
-                assert_eq!(failure(version, false, error), (ErrorCode::NOT_COORDINATOR.0, Vec::new()));
-            }
+            let moved = ErrorCode::NOT_COORDINATOR;
+            assert_eq!(failure(version, moved), (moved.0, unstable.clone()));
+            let late = failure(version, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            assert_eq!(late, (ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0, unstable.clone()));
             for error in [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, ErrorCode::GROUP_AUTHORIZATION_FAILED] {
-                assert_eq!(failure(version, true, error), (error.0, Vec::new()));
+                assert_eq!(failure(version, error), (error.0, Vec::new()));
             }
         }
     }
