@@ -111,14 +111,6 @@ pub enum Fault {
         /// The partition's directory.
         path: PathBuf,
     },
-    /// Two log dirs hold the same partition. The broker cannot know which copy is the right one.
-    #[error("Duplicate log directories found: {} and {}: move the unwanted one out of log.dirs", first.display(), second.display())]
-    Duplicate {
-        /// One directory of the partition.
-        first: PathBuf,
-        /// The other one.
-        second: PathBuf,
-    },
     /// The partition's directory exists already.
     #[error("{} already exists", path.display())]
     Exists {

@@ -122,6 +122,9 @@ impl Hosting {
         let before = registry.replace_image(image);
         let reconfigured = registry.replace_config(config);
         let delta = TopicsDelta::between(&before, image);
+        if self.first {
+            self.put_duplicates_aside(image);
+        }
         let brokers_changed = !Arc::ptr_eq(&before.brokers, &image.brokers);
         if reconfigured {
             throttles.set_rates(&config.replication_throttle);

@@ -703,3 +703,33 @@ async fn keeps_the_log_when_its_copy_is_lost() {
     fs::rename(copy, node.temporary.path().join("gone")).expect("renames");
     checks_failed_move(&node, manager, &controller).await;
 }
+
+/// Returns a stopped broker with two logs of `t-0`: 20 records in the dir `a`, and 10 in the dir `b`.
+fn with_two_logs() -> Node {
+    let node = Node::new(1);
+    for (dir, batches) in [("a", 2), ("b", 1)] {
+        let manager = node.start_with(&[dir], |_| {});
+        (0..batches).for_each(|_| _ = append(&manager, 0).expect("appended"));
+        Node::kill(manager);
+    }
+    node
+}
+
+#[test]
+fn keeps_one_log_when_two_dirs_have_a_partition() {
+    for (assigned, end, stray) in [(A, 20, "b"), (B, 10, "a"), (directory::UNASSIGNED, 20, "b")] {
+        let node = with_two_logs();
+        node.assigned(0, assigned);
+        assert_eq!(append(&node.start(), 0), Ok(end));
+        assert_eq!(node.names(stray), ["t-0.stray"]);
+    }
+}
+
+#[test]
+fn uses_the_assigned_log_when_an_old_one_is_damaged() {
+    let node = with_two_logs();
+    node.assigned(0, B);
+    fs::write(node.path("a").join("t-0/partition.metadata"), "version: 0\ntopic").expect("writes");
+    assert_eq!(append(&node.start(), 0), Ok(10));
+    assert_eq!(node.names("a"), ["t-0"]);
+}

@@ -1,11 +1,9 @@
-//! Starts with unexpected logs: strays, unfinished creations, lost ids, damage, duplicates.
+//! Starts with unexpected logs: strays, unfinished creations, lost ids, damage.
 
 use std::{fs, path::Path, sync::Arc};
 
 use ottla_codec::persisted::metadata::NoOpRecord;
-use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, ReplicaOptions};
-use ottla_storage::{DirOptions, Fault, LogDir};
-use ottla_types::{Clock, SystemClock};
+use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager};
 
 use crate::support::{Node, batch};
 
@@ -154,21 +152,5 @@ fn serves_other_partitions_when_one_is_damaged() {
             manager.close(1).expect("closes");
             node.kill(manager);
         }
-    }
-}
-
-#[test]
-fn refuses_to_start_when_two_dirs_have_a_partition() {
-    let one = killed(1, 2);
-    let two = killed(1, 3);
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let open =
-        |node: &Node| LogDir::open(node.path(), DirOptions::default(), Arc::clone(&clock)).expect("opens");
-    let dirs = vec![open(&one), open(&two)];
-    let fault = ReplicaManager::open(ReplicaOptions::new(1), dirs, Arc::clone(&clock)).expect_err("refused");
-    assert!(matches!(fault, Fault::Duplicate { .. }), "{fault}");
-    let text = fault.to_string();
-    for node in [&one, &two] {
-        assert!(text.contains(&node.path().join("a-0").display().to_string()), "{text}");
     }
 }
