@@ -80,6 +80,8 @@ class Mask:
 
     def _struct(self, api: str, fields: tuple[Field, ...], body: dict, asked: str) -> dict:
         known = {each.name: each for each in fields}
+        if api == "DescribeGroups" and body.get("GroupState", "").endswith("Rebalance"):  # KAFKA-21648
+            body = body | {"Members": [member | {"MemberAssignment": b""} for member in body["Members"]]}
         return {
             name: self._value(api, known[name], value, asked) if name in known else self._plain(value)
             for name, value in body.items()

@@ -304,8 +304,8 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// Describes the group. Subscriptions are only shown for a stable group, as in Kafka. Assignments are
-    /// also shown during a rebalance.
+    /// Describes the group. Only a stable group shows subscriptions and assignments, because those of a
+    /// rebalancing one are outdated (KAFKA-21648).
     pub(crate) fn describe(&self) -> DescribedGroup {
         let stable = self.state == State::Stable;
         let member = |member: &Member| DescribedMember {
@@ -314,7 +314,7 @@ impl ClassicGroup {
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             metadata: if stable { self.subscription(member) } else { Bytes::new() },
-            assignment: member.assignment.clone(),
+            assignment: if stable { member.assignment.clone() } else { Bytes::new() },
         };
         DescribedGroup {
             group_id: self.id.clone(),
