@@ -45,6 +45,7 @@ mod gather;
 mod handler;
 mod loopback;
 mod metadata_log;
+mod old_create_topics;
 mod quorum;
 mod quotas;
 mod repeats;

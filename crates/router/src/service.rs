@@ -34,6 +34,7 @@ use crate::{
     erased::Encoded,
     handler::Reply,
     loopback::LoopbackListeners,
+    old_create_topics,
     quotas::Meter,
     request_log::Logged,
     table::Entry,
@@ -171,6 +172,10 @@ impl Router {
             let reason = format!("the listener {} does not serve API key {key}", session.listener);
             return self.refuse(session, &frame, &reason);
         };
+        if old_create_topics::is_old(key, version) {
+            let outcome = self.route(session, old_create_topics::upgrade(version, &frame));
+            return old_create_topics::downgrade(version, outcome);
+        }
         if !entry.served.versions.contains(&version) {
             if key == api::API_VERSIONS {
                 // KIP-511: clients may send a newer version. The request's body cannot be decoded, and is not
@@ -329,6 +334,9 @@ impl FrameService for Router {
         }
         // Frames of a login are small, and invalid ones are refused without a look at their bodies.
         let head = if session.stage() == Stage::Requests { header::peek(frame).ok() } else { None };
+        if head.is_some_and(|(key, version, _)| old_create_topics::is_old(key, version)) {
+            return Work::Large;
+        }
         let served =
             |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
         let Some(entry) = head.and_then(served) else { return Work::Quick };
