@@ -11,7 +11,7 @@ from harness.waiting import until
 from harness.wire import dead_letters
 from harness.wire.groups import Client
 from harness.wire.raw import batches
-from harness.wire.share import ACCEPT, REJECT, RELEASE, ShareGroup, ack, acquired, delivered, results
+from harness.wire.share import ACCEPT, ARCHIVED, REJECT, RELEASE, ShareGroup, ack, acquired, delivered, results
 
 pytestmark = [
     pytest.mark.only("ottla", reason="Kafka lacks these configs and metrics, and lets last attempts share a response"),
@@ -140,6 +140,32 @@ def test_goes_on_when_a_frequent_key_is_blocked(node, group, jobs):
         work(session, 800, fails=lambda offset: offset % 5)
     assert shown(node, group, jobs, "open_records", "blocked_records", "stalled_partitions") == [1, 3199, 0]
     assert metrics.of(node)[metrics.sample("ottla_memory_used_bytes", part="queues")] > 100_000
+
+
+@pytest.mark.long
+def test_delays_large_loads_while_memory_is_exceeded(new_broker):
+    """Each stored state needs about 2 of the 3 MiB for queues, as if it came from a larger broker."""
+    broker = metrics.Monitored(new_broker({"ottla.memory.bytes": str(128 << 20)}), None).broker
+    group, indexes = ShareGroup(Client(broker), "workers", LONG_WAIT), range(4)
+    jobs = group.client.create("jobs", len(indexes))
+    used = lambda: metrics.of(broker)[metrics.sample("ottla_memory_used_bytes", part="queues")]
+    with group.consumer(jobs, indexes=indexes) as session:
+        for index in indexes:
+            for _ in range(16):
+                group.write(jobs, 1000, index)
+            state = group.state(jobs, index)
+            finished = [(offset, offset, ARCHIVED, 1) for offset in range(1, 16_000, 2)]
+            assert state.write(0, *finished, StateEpoch=state.summary()["StateEpoch"]) == 0
+        done, most = set(), 0
+        while len(done) < 8000 * len(indexes):
+            response = session.next()
+            most = max(most, used())
+            for index in indexes:
+                offsets = sorted(acquired(response, index))
+                acks = {index: [ack(offset, offset) for offset in offsets]} if offsets else {}
+                assert session.acknowledge(Topics=session.topics(acks)) == 0
+                done |= {(index, offset) for offset in offsets}
+    assert 0 < most < 5 << 20 and "until other queues have fewer waiting records" in broker.log
 
 
 def test_finds_other_key_when_it_ends_a_huge_batch(node, group, jobs):

@@ -70,6 +70,8 @@ pub struct Deliveries {
     pub(crate) unpacked: Mutex<Cache>,
     /// The memory of the queues whose records can wait for a retry or for their key.
     pub(crate) waiting_bytes: AtomicUsize,
+    /// The part of it in queues that were loaded beyond their share. They borrow it from unpacked batches.
+    pub(crate) excess_bytes: AtomicUsize,
     /// The numbers of written dead letters. They outlast a queue that is loaded again.
     pub(crate) letters: Mutex<HashMap<ShareKey, i64>>,
     pub(crate) timer: Timer,
@@ -91,6 +93,7 @@ impl Deliveries {
             survey: Survey::default(),
             unpacked: Mutex::default(),
             waiting_bytes: AtomicUsize::new(0),
+            excess_bytes: AtomicUsize::new(0),
             letters: Mutex::default(),
             timer: Timer::default(),
             warned: WarnEachMinute::default(),

@@ -2,7 +2,10 @@
 
 mod turns;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica};
 use ottla_service::spawn_job_on;
@@ -21,6 +24,8 @@ pub(crate) use turns::Turns;
 
 /// Time after a failed load in which no other one begins.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Time after which a load is repeated that has found no memory.
+const MEMORY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of a share partition on this broker.
 #[derive(Clone)]
@@ -74,8 +79,22 @@ impl Deliveries {
 
     async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, place: Place) {
         let began = Instant::now();
-        let Some((loaded, _place)) = place.run(self.load(&key, &replica)).await else { return };
+        let Some((loaded, place)) = place.run(self.load(&key, &replica)).await else { return };
         match loaded {
+            // The queues with the excess cannot grow, so this wait ends as their groups advance.
+            Ok(core) if core.needs_memory() && !self.reserve_excess(core.memory()) => {
+                drop((core, place));
+                if self.warned.warns(self.parts.clock.ticks()) {
+                    tracing::warn!(
+                        "Share group {:?} waits for {} until other queues have fewer waiting records. To avoid \
+                         this, give the broker more memory",
+                        key.group,
+                        replica.name()
+                    );
+                }
+                sleep(MEMORY_PAUSE).await;
+                self.clear_slot(&key);
+            }
             Ok(core) => {
                 self.counts.load_times.add(began.elapsed());
                 let queue = Queue::new(self.clone(), key.clone(), replica, core);
@@ -96,6 +115,12 @@ impl Deliveries {
             }
         }
         self.turns.changed.notify_waiters();
+    }
+
+    /// Counts a loaded state as excess, until its queue knows better. False if there is no room for it.
+    fn reserve_excess(&self, bytes: usize) -> bool {
+        let add = |excess| (excess <= self.half_of_memory).then_some(excess + bytes);
+        self.excess_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
     }
 
     /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.

@@ -69,6 +69,8 @@ struct State {
     write_error: Option<ErrorCode>,
     /// This queue's part of [`Deliveries::waiting_bytes`].
     bytes: usize,
+    /// The same, as long as the loaded state is larger than this broker would have let it grow.
+    excess: Option<usize>,
 }
 
 impl State {
@@ -85,6 +87,7 @@ impl Queue {
         core: SharePartition,
     ) -> Arc<Self> {
         let state = State {
+            excess: core.needs_memory().then(|| core.memory()),
             core,
             history: None,
             unwritten: Vec::new(),
@@ -238,6 +241,7 @@ impl Queue {
     fn forget(&self, state: Option<State>, error: ErrorCode) {
         let Some(state) = state else { return };
         self.deliveries.waiting_bytes.fetch_sub(state.bytes, Relaxed);
+        self.deliveries.excess_bytes.fetch_sub(state.excess.unwrap_or(0), Relaxed);
         self.deliveries.survey.take_over(&self.key);
         self.deliveries.clear_slot(&self.key);
         confirm(state.unwritten, Err(error));
@@ -261,10 +265,17 @@ impl Queue {
     fn count_memory(&self, state: &mut State) {
         let bytes = if state.core.settings().lets_records_wait() { state.core.memory() } else { 0 };
         let before = std::mem::replace(&mut state.bytes, bytes);
-        if bytes > 0 || before > 0 {
+        if bytes > 0 || before > 0 || state.excess.is_some() {
             let growth = bytes.wrapping_sub(before);
             let all = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
-            state.core.set_has_memory(bytes == 0 || all + bytes < self.deliveries.half_of_memory);
+            let has_memory = bytes == 0 || all + bytes < self.deliveries.half_of_memory;
+            state.core.set_has_memory(has_memory);
+            if let Some(counted) = state.excess {
+                state.excess = (!has_memory && state.core.needs_memory()).then_some(bytes);
+                self.deliveries
+                    .excess_bytes
+                    .fetch_add(state.excess.unwrap_or(0).wrapping_sub(counted), Relaxed);
+            }
             if self.deliveries.is_short_of_memory() {
                 self.deliveries.survey.changed.notify_one();
             }

@@ -1,6 +1,10 @@
 //! Chooses the bytes that a member gets for its acquired records: stored batches, or excerpts of them.
 
-use std::{ops::Range, slice, sync::Arc};
+use std::{
+    ops::Range,
+    slice,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use ottla_net::{Part, blocking::lock};
 use ottla_records::{Batch, BatchHeader, Codec};
@@ -94,7 +98,7 @@ impl Deliveries {
         }
         *work += header.size_in_bytes();
         self.counts.unpacked_batches.add(1);
-        let max_bytes = self.half_of_memory;
+        let max_bytes = self.half_of_memory.saturating_sub(self.excess_bytes.load(Relaxed));
         let unpack = |batch: &Batch| {
             // The excerpt's new checksum must not hide damage.
             batch.verify_crc().ok()?;

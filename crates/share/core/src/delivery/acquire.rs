@@ -255,7 +255,7 @@ impl SharePartition {
         count >= self.threshold(offset).max(self.settings.delivery_limit - 1)
     }
 
-    fn first_open(&self, from: Offset) -> Option<Offset> {
+    pub(super) fn first_open(&self, from: Offset) -> Option<Offset> {
         self.records.first(from, Entry::is_open)
     }
 

@@ -64,7 +64,17 @@ impl SharePartition {
     /// Returns the estimated memory in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        (self.numbers().ranges + self.key_runs()) * ENTRY_BYTES
+        let numbers = self.numbers();
+        // The keys of a loaded state are read by later fetches, whatever memory is free then.
+        let lacks_keys = self.keys.as_ref().is_some_and(|keys| self.first_open(keys.known_end).is_some());
+        let expected_runs = if lacks_keys { numbers.open.min(MAX_PLACES) as usize } else { 0 };
+        (numbers.ranges + self.key_runs().max(expected_runs)) * ENTRY_BYTES
+    }
+
+    /// True if more records are open than a share partition may have without memory for waiting records.
+    #[must_use]
+    pub fn needs_memory(&self) -> bool {
+        self.settings.lets_records_wait() && self.numbers().open > self.settings.max_locks
     }
 
     /// Tells whether the state may grow. If not, waiting records count like records in work.
