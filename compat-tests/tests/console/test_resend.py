@@ -8,19 +8,21 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness import settings
-from harness.checks.console import create, offsets, write
+from harness import settings, tiering
+from harness.checks.console import commit, committed, create, offsets, write
 from harness.clients.browser import request
 from harness.clients.rdkafka import producer, read_all, values, with_leaders
 from harness.clients.worker import Worker
 from harness.costs import state
 from harness.nodes import acls
 from harness.nodes.mixed import rearrange
+from harness.nodes.placement import make_topic_at, until_led
+from harness.nodes.restarts import start_again
 from harness.waiting import until
 from harness.wire.connection import Connection
 from harness.wire.dead_letters import COPY, SUITABLE, TOPIC, idle_group
 from harness.wire.group_log import OFFSETS
-from harness.wire.share import coordinator
+from harness.wire.share import STATE_TOPIC, coordinator
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no such command"), pytest.mark.xdist_group("console-resend")]
 
@@ -41,7 +43,7 @@ class Queue:
     def add(self, letters) -> None:
         write(self.broker, self.letters, list(letters))
 
-    def resend(self, *options: str, code: int = 0, server: str = "") -> dict:
+    def resend(self, *options: str, code: int | None = 0, server: str = "") -> dict:
         line = [
             settings.OTTLA_BIN,
             "cluster",
@@ -50,7 +52,7 @@ class Queue:
             "resend-dead-letters",
         ]
         done = subprocess.run([*line, self.name, "--json", *options], input=b"", capture_output=True)
-        assert done.returncode == code, done
+        assert code in (None, done.returncode), done
         return json.loads(done.stdout) | {"stderr": done.stderr.decode()}
 
     def jobs(self) -> list[tuple]:
@@ -75,7 +77,7 @@ def test_sends_each_job_once_when_it_fails_again(broker, new_queue, copies):
     worker = Worker(broker.bootstrap, queue.name, queue.name)
     try:
         until("the dead letters", lambda: offsets(broker, queue.letters)[1] == count)
-        assert queue.resend("--yes")["sent"] == count
+        assert queue.resend("--yes", "--trust-offsets")["sent"] == count
         until("the new dead letters", lambda: offsets(broker, queue.letters)[1] == 2 * count)
     finally:
         worker.kill()
@@ -107,7 +109,7 @@ def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue
     # This dead letter is older than the record at its offset.
     queue.add([queue.letter(None, offset=1) | {"timestamp": 1}])
     for sent in (4, 0):
-        result = queue.resend("--yes", code=1)
+        result = queue.resend("--yes", "--trust-offsets", code=1)
         named = [error.removeprefix("cannot send ").split(": ")[0] for error in result["errors"]]
         assert (result["sent"], named) == (sent, ["0:0, 0:1, 0:2", "0:3, 0:5", "0:11", "0:7"])
     assert queue.resend("--yes", "--discard")["discarded"] == 7
@@ -116,8 +118,8 @@ def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue
 
 
 def test_names_the_rest_when_the_progress_cannot_be_stored(new_broker):
-    """The broker refuses each note, and the progress needs one only behind a gap."""
-    queue = Queue(new_broker({"offset.metadata.max.bytes": "1"}).start(), "jobs")
+    """The broker takes only a note with a leader epoch. Behind a gap, the progress needs a longer one."""
+    queue = Queue(new_broker({"offset.metadata.max.bytes": "2"}).start(), "jobs")
     queue.add(queue.letter(str(n)) for n in range(5))
     failed = queue.resend("--yes", "--only=0:1,0:3-", code=1)
     assert (failed["sent"], failed["complete"], failed["rest"]) == (1, False, "0:3-4")
@@ -125,6 +127,65 @@ def test_names_the_rest_when_the_progress_cannot_be_stored(new_broker):
     whole = queue.resend("--yes")
     assert (whole["complete"], whole["rest"]) == (True, None) and "twice" not in whole["stderr"]
     assert queue.values() == list("101234")
+
+
+def test_sends_no_other_record_when_its_topic_is_recreated(broker, admin, new_queue):
+    """The new record has an old timestamp, as after a copy from another cluster."""
+    queue = new_queue(copies="false")
+    queue.add([queue.letter(None)])
+    admin.delete_topics([queue.name])[queue.name].result()
+    Queue(broker, queue.name, "false", queue.letters)
+    write(broker, queue.name, [{"value": "other", "timestamp": tiering.minutes_ago(10)}])
+    assert "--trust-offsets" in queue.resend("--yes", code=1)["stderr"]
+    assert queue.values() == ["other"]
+
+
+@pytest.mark.parametrize("delay", ["0", pytest.param("3000", marks=pytest.mark.long)])
+def test_sends_each_letter_once_when_runs_overlap(new_broker, delay):
+    """With a delay, the runs join the same generation."""
+    queue = Queue(new_broker({"group.initial.rebalance.delay.ms": delay}).start(), "jobs", partitions=2)
+    queue.add(queue.letter(str(n), partition=n % 2) for n in range(100))
+    with ThreadPoolExecutor() as pool:
+        results = list(pool.map(lambda _: queue.resend("--yes", code=None), range(3)))
+    assert sorted(result["sent"] for result in results) == [0, 0, 100]
+    assert all("another run" in error for result in results for error in result.get("errors", []))
+    assert queue.resend()["found"] == 0
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_keeps_the_progress_when_other_offsets_expire(new_broker):
+    """The offset of the group `later` is younger than the progress."""
+    retention = {"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1"}
+    broker = new_broker(retention | {"offsets.topic.num.partitions": "1"}).start()
+    queue = Queue(broker, "jobs")
+    queue.add([queue.letter("job")])
+    assert queue.resend("--yes")["sent"] == 1
+    commit(broker, "later", "jobs", {0: 1})
+    until("the expiry", lambda: committed(broker, "later", "jobs")[0] < 0, patience=300)
+    assert queue.resend("--dry-run")["found"] == 0
+
+
+@pytest.mark.long
+def test_sends_new_letters_when_their_topic_lost_its_end(new_cluster):
+    """Broker 4 lacks two dead letters that were sent, and gives their offsets to new ones."""
+    cluster = new_cluster("1+3").start()
+    node, lost, elected = cluster.brokers
+    for topic in (OFFSETS, STATE_TOPIC):
+        make_topic_at(cluster, topic, {0: [2]}, min_insync_replicas="1")
+    make_topic_at(cluster, "dlq.jobs", {0: [3, 4]}, min_insync_replicas="1", unclean_leader_election_enable="true")
+    queue = Queue(node, "jobs", letters="dlq.jobs")
+    rearrange(cluster, "jobs", {0: [2]})
+    queue.add([queue.letter("a")])
+    elected.terminate()
+    queue.add(queue.letter(value) for value in "bc")
+    assert queue.resend("--yes")["sent"] == 3
+    lost.terminate()
+    start_again(elected)
+    until_led(cluster, "dlq.jobs", 0, 4)
+    queue.add(queue.letter(value) for value in "def")
+    assert [queue.resend("--yes")["sent"] for _ in range(2)] == [3, 0]
+    assert queue.values() == list("abcdef")
 
 
 def test_keeps_the_partitions_when_letters_are_mixed(broker, new_queue):

@@ -224,6 +224,22 @@ impl Client {
         self.decode::<R>(name, response)
     }
 
+    /// Sends a request in one version until the response has no error, or one that lasts.
+    pub(crate) async fn call_in<R: Request<Response: ErrorCodes> + Clone + Send + Sync>(
+        &self,
+        version: i16,
+        to: To<'_>,
+        request: R,
+    ) -> Result<R::Response, Error> {
+        Box::pin(self.retry(async |_| {
+            let (_, answer) = self.once_in(version..=version, to, |_| request.clone()).await?;
+            let mut error = 0;
+            answer.error_codes(version, &mut |code| error = if error == 0 { code } else { error });
+            Error::check(error, None).map(|()| answer)
+        }))
+        .await
+    }
+
     pub(crate) fn decode<R: Request<Response: ErrorCodes>>(
         &self,
         name: &str,

@@ -4,7 +4,9 @@
 //! records cannot be deleted one by one.
 
 mod letter;
+mod lock;
 mod offsets;
+mod progress;
 mod read;
 mod send;
 
@@ -18,13 +20,13 @@ pub use letter::Origin;
 use offsets::Handled;
 pub use offsets::Selection;
 use ottla_records::RecordView;
-use ottla_report::RESEND_PREFIX;
-use ottla_types::{ErrorCode, TopicPartition};
+use ottla_types::TopicPartition;
+use progress::Progress;
 pub use read::Access;
 use read::{Reader, Seen};
 pub use send::{Obstacle, Outcome};
 
-use crate::{Client, ConfigScope, Error, Resource, Spec};
+use crate::{Client, ConfigScope, Error, Resource};
 
 /// Reason why dead letters cannot be read or sent.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +44,11 @@ pub enum ResendError {
         "nothing was discarded: an open transaction may hide records of {0}. Wait, or select earlier ones"
     )]
     Hidden(TopicPartition),
+    #[error(
+        "nothing was changed, because another run works on these dead letters, or has just done so. Try again. \
+         After a crash, that takes a minute"
+    )]
+    OtherRun,
     #[error("cannot {action}: {cause}")]
     Failed { action: String, cause: Error },
 }
@@ -62,6 +69,8 @@ pub struct Choice {
     pub only: Selection,
     /// True to include the dead letters that no longer wait.
     pub again: bool,
+    /// True if a dead letter without a copy stands for the record that is now at its old offset.
+    pub trusts_offsets: bool,
     /// An earlier value of [`DeadLetters::ends`]. Newer dead letters are left out.
     pub ends: Option<Vec<i64>>,
 }
@@ -93,24 +102,23 @@ pub struct DeadLetters<'a> {
     targets: BTreeSet<Arc<str>>,
     ends: Vec<i64>,
     chosen: Vec<(TopicPartition, Range<i64>)>,
-    handled: BTreeMap<TopicPartition, Handled>,
+    trusts_offsets: bool,
+    progress: Progress<'a>,
 }
 
 impl<'a> DeadLetters<'a> {
     /// Looks up the topic, its offsets and the progress. Changes nothing.
     pub async fn open(access: Access<'a>, choice: Choice) -> Result<Self, ResendError> {
-        let Choice { group, topic, only, again, ends } = choice;
+        let Choice { group, topic, only, again, trusts_offsets, ends } = choice;
         let client = access.client;
         let topic = match topic {
             Some(topic) => topic,
             None => configured_topic(client, &group).await?,
         };
-        let spans = spans(client, &topic).await.map_err(cannot(format!("read the topic {topic}")))?;
-        if let Some(index) = only.partitions().find(|index| *index as usize >= spans.len()) {
+        let progress = Progress::read(client, &group, &topic).await?;
+        if let Some(index) = only.partitions().find(|index| *index as usize >= progress.parts.len()) {
             return Err(ResendError::NoPartition(TopicPartition::new(topic.as_str(), index)));
         }
-        let handled = progress(client, &group, &spans).await;
-        let handled = handled.map_err(cannot(format!("read the offsets of group {RESEND_PREFIX}{group}")))?;
         let read =
             client.share_partitions(&group).await.map_err(cannot(format!("describe group {group}")))?;
         if read.is_empty() {
@@ -118,14 +126,23 @@ impl<'a> DeadLetters<'a> {
         }
         let targets = read.into_keys().map(|at| at.topic).filter(|name| **name != *topic).collect();
         let mut chosen = Vec::new();
-        let ends = ends.unwrap_or_else(|| spans.iter().map(|(_, span)| span.end).collect());
-        for ((at, span), end) in spans.into_iter().zip(&ends) {
-            for wanted in only.within(at.partition, span.start..span.end.min(*end)) {
-                let parts = if again { vec![wanted] } else { handled[&at].gaps(wanted) };
+        let ends = ends.unwrap_or_else(|| progress.parts.values().map(|part| part.offsets.end).collect());
+        for ((at, part), end) in progress.parts.iter().zip(&ends) {
+            for wanted in only.within(at.partition, part.offsets.start..part.offsets.end.min(*end)) {
+                let parts = if again { vec![wanted] } else { part.handled.gaps(wanted) };
                 chosen.extend(parts.into_iter().map(|part| (at.clone(), part)));
             }
         }
-        Ok(Self { reader: Reader::new(access), group, topic, targets, ends, chosen, handled })
+        Ok(Self {
+            reader: Reader::new(access),
+            group,
+            topic,
+            targets,
+            ends,
+            chosen,
+            trusts_offsets,
+            progress,
+        })
     }
 
     /// Returns the name of the topic with the dead letters.
@@ -185,42 +202,27 @@ impl<'a> DeadLetters<'a> {
                 return Err(ResendError::Hidden(at.clone()));
             }
         }
-        for (at, offsets) in self.chosen.clone() {
-            let handled = self.with(&at, offsets)?;
-            self.handled.insert(at, handled);
+        for (at, offsets) in &self.chosen {
+            self.progress.set(at, self.progress.with(at, offsets.clone())?);
         }
-        self.store_all().await
-    }
-
-    /// Stores the progress of all partitions, which delays its expiry.
-    async fn store_all(&self) -> Result<(), ResendError> {
-        for at in self.handled.keys() {
-            self.store(at).await?;
+        if self.chosen.is_empty() {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    /// Returns the progress of a partition with these further offsets, if it can be stored.
-    fn with(&self, at: &TopicPartition, offsets: Range<i64>) -> Result<Handled, ResendError> {
-        self.handled[at].with(offsets).ok_or_else(|| ResendError::Scattered(at.clone()))
-    }
-
-    async fn store(&self, at: &TopicPartition) -> Result<(), ResendError> {
-        let group = format!("{RESEND_PREFIX}{}", self.group);
-        let (offset, note) = self.handled[at].encode();
-        let offsets = BTreeMap::from([(at.clone(), offset)]);
-        let stored = self.reader.access.client.commit_with_note(&group, None, &offsets, &note).await;
-        stored.map_err(cannot(format!("store the progress in group {group}")))
+        let stored = match self.progress.lock().await {
+            Ok(()) => self.progress.store_all().await,
+            refused => refused,
+        };
+        self.progress.unlock().await;
+        stored
     }
 }
 
 impl Client {
     /// Returns the number of offsets in `topic` that a share group has neither sent again nor discarded.
     /// Reads no records, so the dead letters of other groups in that topic count, too.
-    pub async fn waiting_dead_letters(&self, group: &str, topic: &str) -> Result<i64, Error> {
-        let spans = spans(self, topic).await?;
-        let handled = progress(self, group, &spans).await?;
-        let gaps = spans.into_iter().flat_map(|(at, span)| handled[&at].gaps(span));
+    pub async fn waiting_dead_letters(&self, group: &str, topic: &str) -> Result<i64, ResendError> {
+        let parts = Progress::read(self, group, topic).await?.parts;
+        let gaps = parts.into_values().flat_map(|part| part.handled.gaps(part.offsets));
         Ok(gaps.map(|gap| gap.end - gap.start).sum())
     }
 }
@@ -230,26 +232,4 @@ async fn configured_topic(client: &Client, group: &str) -> Result<String, Resend
     let configs = configs.map_err(cannot(format!("read the configuration of group {group}")))?;
     let name = configs.first().and_then(|config| config.value("errors.deadletterqueue.topic.name"));
     name.filter(|name| !name.is_empty()).map(Into::into).ok_or_else(|| ResendError::NoTopic(group.into()))
-}
-
-/// Returns the offsets that each partition of a topic has.
-async fn spans(client: &Client, topic: &str) -> Result<Vec<(TopicPartition, Range<i64>)>, Error> {
-    let leaders = read::leaders(client, topic).await?;
-    let starts = client.offsets_at(leaders.clone(), Spec::EARLIEST).await;
-    let ends = client.offsets_at(leaders, Spec::LATEST).await;
-    let spans = starts.into_iter().zip(ends.into_values()).map(|((at, start), end)| Ok((at, start?..end?)));
-    spans.collect::<Result<_, ErrorCode>>().map_err(|code| Error::from_code(code, None))
-}
-
-async fn progress(
-    client: &Client,
-    group: &str,
-    spans: &[(TopicPartition, Range<i64>)],
-) -> Result<BTreeMap<TopicPartition, Handled>, Error> {
-    let stored = client.committed_with_notes(&format!("{RESEND_PREFIX}{group}")).await?;
-    let handled = spans.iter().map(|(at, span)| {
-        let (offset, note) = stored.get(at).map_or((0, ""), |(one, note)| (one.offset, note));
-        (at.clone(), Handled::decode(offset, note, span))
-    });
-    Ok(handled.collect())
 }

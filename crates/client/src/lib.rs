@@ -20,6 +20,7 @@ mod fetch;
 mod network;
 mod partitioner;
 mod producer;
+mod report;
 mod retries;
 mod skipped;
 

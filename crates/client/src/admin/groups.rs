@@ -270,17 +270,6 @@ impl Client {
         member: Option<(&'a str, i32)>,
         offsets: &'a BTreeMap<TopicPartition, i64>,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        self.commit_with_note(group, member, offsets, "")
-    }
-
-    /// Same as [`commit`](Self::commit), with this metadata for each offset.
-    pub(crate) fn commit_with_note<'a>(
-        &'a self,
-        group: &'a str,
-        member: Option<(&'a str, i32)>,
-        offsets: &'a BTreeMap<TopicPartition, i64>,
-        note: &'a str,
-    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (member, generation) = member.unwrap_or(("", -1));
             let request = |_| {
@@ -288,7 +277,7 @@ impl Client {
                     let partitions = partitions.into_iter().map(|partition| {
                         let offset = offsets[&TopicPartition::new(topic, partition)];
                         let commit = OffsetCommitRequestPartition::default().with_partition_index(partition);
-                        commit.with_committed_offset(offset).with_committed_metadata(Some(text(note)))
+                        commit.with_committed_offset(offset)
                     });
                     let commits = OffsetCommitRequestTopic::default().with_name(topic_name(topic));
                     commits.with_partitions(partitions.collect())

@@ -13,6 +13,9 @@ use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 use super::{by_topic, topic_name};
 use crate::{Client, Error, To};
 
+/// The offset of each partition with its leader epoch, or the partition's error.
+type WithEpochs = BTreeMap<TopicPartition, Result<(i64, i32), ErrorCode>>;
+
 /// An offset to ask for: one of the constants, or the first record since a time in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spec(pub i64);
@@ -47,7 +50,7 @@ impl Client {
                     answers(&partitions, self.list_offsets(leader, &partitions, spec, left).await?)
                 {
                     let offset = offset.map_err(|code| Error::from_code(code, None).retriable_if_temporary());
-                    offsets.insert(at, offset?);
+                    offsets.insert(at, offset?.0);
                 }
             }
             Ok(offsets)
@@ -57,7 +60,17 @@ impl Client {
     /// Asks the given leaders for offsets, once and in parallel. Returns an entry for each partition. The
     /// leader -1 gives `LEADER_NOT_AVAILABLE`, and a missing answer gives `NETWORK_EXCEPTION`.
     pub fn offsets_at(&self, leaders: Vec<(TopicPartition, NodeId)>, spec: Spec) -> BoxFuture<'_, Offsets> {
-        let mut offsets = Offsets::new();
+        let found = self.offsets_with_epochs(leaders, spec);
+        Box::pin(async { found.await.into_iter().map(|(at, it)| (at, it.map(|it| it.0))).collect_tree() })
+    }
+
+    /// Same as [`offsets_at`](Self::offsets_at), with the leader epoch of each offset.
+    pub(crate) fn offsets_with_epochs(
+        &self,
+        leaders: Vec<(TopicPartition, NodeId)>,
+        spec: Spec,
+    ) -> BoxFuture<'_, WithEpochs> {
+        let mut offsets = WithEpochs::new();
         let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
         for (at, leader) in leaders {
             if leader < 0 {
@@ -160,15 +173,16 @@ fn request(partitions: &[TopicPartition], spec: Spec, timeout: Duration) -> List
 }
 
 /// Returns an entry for exactly the partitions that were asked for.
-fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> Offsets {
-    let mut offsets: Offsets =
+fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> WithEpochs {
+    let mut offsets: WithEpochs =
         asked.iter().map(|at| (at.clone(), Err(ErrorCode::NETWORK_EXCEPTION))).collect_tree();
     for topic in response.topics {
         for one in topic.partitions {
             if let Some(entry) =
                 offsets.get_mut(&TopicPartition::new(topic.name.as_str(), one.partition_index))
             {
-                *entry = if one.error_code == 0 { Ok(one.offset) } else { Err(ErrorCode(one.error_code)) };
+                let found = (one.offset, one.leader_epoch);
+                *entry = if one.error_code == 0 { Ok(found) } else { Err(ErrorCode(one.error_code)) };
             }
         }
     }
@@ -224,7 +238,7 @@ mod tests {
         let ends = answers(&asked, ListOffsetsResponse::default().with_topics(vec![topic]));
         assert_eq!(
             Vec::from_iter(ends.into_values()),
-            [Ok(9), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER), Err(ErrorCode::NETWORK_EXCEPTION)]
+            [Ok((9, -1)), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER), Err(ErrorCode::NETWORK_EXCEPTION)]
         );
     }
 

@@ -4,8 +4,9 @@ use std::{fmt, ops::Range, str::FromStr};
 
 use ottla_types::SharedSort as _;
 
-/// Maximum length of a note in bytes, the default of `offset.metadata.max.bytes`. More gaps are refused.
-const MAX_NOTE: usize = 4096;
+/// Maximum bytes of the ranges in a note. With its leader epoch, the note fits into the default of
+/// `offset.metadata.max.bytes`. More gaps are refused.
+const MAX_NOTE: usize = 4080;
 
 /// Offsets of a topic, written as `0:5,0:10-19,2:100-,3`. The empty selection has all offsets.
 #[derive(Clone, Debug, Default)]

@@ -29,6 +29,11 @@ const REFUSALS: [ErrorCode; 3] =
 pub enum Obstacle {
     #[error("the headers name a partition that the group does not read, or that ACLs hide from you")]
     Foreign,
+    #[error(
+        "the dead letter has no whole copy of its record. Unless that record's topic was recreated or has lost \
+         records, trust the offsets (--trust-offsets) to read it there"
+    )]
+    NoCopy,
     #[error("the dead letter has no whole copy, and its topic no longer has the record")]
     Gone,
     #[error(
@@ -100,6 +105,7 @@ impl DeadLetters<'_> {
             next: (0, 0),
         };
         let error = Box::pin(run.send_all(progress)).await.err();
+        run.letters.progress.unlock().await;
         Outcome { rest: run.rest(), error, ..run.outcome }
     }
 }
@@ -115,14 +121,15 @@ impl Run<'_, '_> {
     }
 
     async fn send_all(&mut self, progress: &mut dyn FnMut(&Outcome)) -> Result<(), ResendError> {
-        // A user who cannot store the progress must fail before the first record.
-        self.letters.store_all().await?;
+        self.letters.progress.lock().await?;
+        // A cluster that cannot store the progress must fail before the first record.
+        self.letters.progress.store_all().await?;
         for (at, mut offsets) in self.letters.chosen.clone() {
             while !offsets.is_empty() {
                 let start = offsets.start;
                 let Some(chunk) = self.read_chunk(&at, &mut offsets).await? else { return Ok(()) };
                 let sent = self.send_chunk(&at, start..offsets.start, &chunk).await;
-                self.letters.store(&at).await.inspect_err(|_| self.outcome.may_repeat = true)?;
+                self.letters.progress.store(&at).await.inspect_err(|_| self.outcome.may_repeat = true)?;
                 progress(&self.outcome);
                 if !sent? {
                     return Ok(());
@@ -138,7 +145,7 @@ impl Run<'_, '_> {
         at: &TopicPartition,
         offsets: &mut Range<i64>,
     ) -> Result<Option<Vec<Letter>>, ResendError> {
-        let DeadLetters { reader, group, targets, .. } = &mut self.letters;
+        let DeadLetters { reader, group, targets, trusts_offsets, .. } = &mut self.letters;
         let mut chunk = Vec::new();
         let mut bytes = 0;
         let mut add = |seen: Seen<'_>| {
@@ -151,7 +158,8 @@ impl Run<'_, '_> {
                         targets.get(origin.topic).map(|to| TopicPartition::new(to.clone(), origin.partition));
                     match (to, origin.copy) {
                         (None, _) => Content::Left(Obstacle::Foreign),
-                        (Some(to), None) => Content::Wanted(to, origin.offset),
+                        (Some(to), None) if *trusts_offsets => Content::Wanted(to, origin.offset),
+                        (Some(_), None) => Content::Left(Obstacle::NoCopy),
                         (Some(to), Some(copy)) => Content::Ready(to, owned(&copy)),
                     }
                 }
@@ -249,13 +257,13 @@ impl Run<'_, '_> {
                 Content::Wanted(..) => unreachable!("a chunk ends before the first missing record"),
                 Content::Ready(to, first) => {
                     let is_plain = first.bytes.len() <= PLAIN_BYTES;
-                    let handled = self.letters.with(at, offsets.start..end)?;
+                    let handled = self.letters.progress.with(at, offsets.start..end)?;
                     // The producer may have compressed a record, so that it fits.
                     if (is_plain && self.write(to, letters, Codec::None).await?)
                         || (letters.len() == 1 && self.write(to, letters, Codec::Gzip).await?)
                     {
                         self.outcome.sent += letters.len();
-                        self.letters.handled.insert(at.clone(), handled);
+                        self.letters.progress.set(at, handled);
                     } else if letters.len() == 1 {
                         self.leave(at, &letters[0], Obstacle::Refused);
                     } else {
@@ -268,7 +276,7 @@ impl Run<'_, '_> {
             self.next = (at.partition, end);
         }
         self.next = (at.partition, offsets.end);
-        self.letters.handled.insert(at.clone(), self.letters.with(at, offsets)?);
+        self.letters.progress.set(at, self.letters.progress.with(at, offsets)?);
         Ok(true)
     }
 

@@ -28,6 +28,10 @@ pub(super) struct Args {
     /// Includes dead letters that were sent or discarded before
     #[arg(long)]
     again: bool,
+    /// Reads the records of dead letters without a copy at their old offsets. If their topic was recreated
+    /// or has lost records, this can send other records
+    #[arg(long)]
+    trust_offsets: bool,
     /// Sends nothing, and no longer counts the dead letters as waiting
     #[arg(long)]
     discard: bool,
@@ -47,8 +51,14 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
     let stops = || signals.get().is_some_and(Signals::has_arrived);
     let access = Access { client, fetcher: client, record_limit: DEFAULT_RECORD_LIMIT, stops: &stops };
     let only = args.only.clone().unwrap_or_default();
-    let choice =
-        Choice { group: args.group.clone(), topic: args.from.clone(), only, again: args.again, ends: None };
+    let choice = Choice {
+        group: args.group.clone(),
+        topic: args.from.clone(),
+        only,
+        again: args.again,
+        trusts_offsets: args.trust_offsets,
+        ends: None,
+    };
     let mut letters = DeadLetters::open(access, choice).await?;
     let found = letters.count(usize::MAX, &mut |_, _, _| {}).await?;
     let total = found.total();

@@ -60,6 +60,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
             @if !rows.is_empty() { (table(&topic, &rows, &picked)) }
             (html::field("Only these", "only", typed, "Partitions and offsets, such as 0:5,0:10-19. Empty for all. Checked rows replace this."))
             (html::check_box(request, "Include dead letters that were sent or discarded before", "again"))
+            (html::check_box(request, "Trust the offsets of dead letters without a copy. If their topic was recreated or has lost records, this can send other records", "trust"))
             (html::check_box(request, "Discard them instead", "discard"))
         },
         preview: effects(&topic, &count, discards),
@@ -93,6 +94,7 @@ fn choice(request: &Request, group: &str, only: &str) -> Result<Choice> {
         topic: None,
         only: only.map_err(|why| PageError::invalid(html::sentence(why)))?,
         again: request.is_checked("again"),
+        trusts_offsets: request.is_checked("trust"),
         ends: request.given("ends").map(|ends| ends.split('_').map(|end| end.parse().unwrap_or(0)).collect()),
     })
 }
@@ -103,6 +105,7 @@ fn command(request: &Request, group: &str, only: &str) -> String {
         words.extend(["--only", only]);
     }
     words.extend(request.is_checked("again").then_some("--again"));
+    words.extend(request.is_checked("trust").then_some("--trust-offsets"));
     words.extend(request.is_checked("discard").then_some("--discard"));
     words.extend(group.starts_with('-').then_some("--"));
     words.push(group);

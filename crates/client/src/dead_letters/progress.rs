@@ -1,0 +1,154 @@
+//! Reads and stores which dead letters no longer wait. They are the committed offsets of a consumer group.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use ottla_codec::messages::{
+    OffsetCommitRequest, OffsetForLeaderEpochRequest,
+    offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+    offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
+};
+use ottla_report::RESEND_PREFIX;
+use ottla_types::{ErrorCode, NodeId, TopicPartition};
+
+use super::{Handled, ResendError, cannot, lock::Lock, read};
+use crate::{Client, Error, Spec, To, text};
+
+/// Time for which the progress is kept, in milliseconds: a century. It is deleted with its topic.
+const RETENTION_MS: i64 = 100 * 365 * 86_400_000;
+/// The last version of OffsetCommit in which a client chooses that time.
+const COMMIT_VERSION: i16 = 4;
+
+/// A partition of the topic with the dead letters.
+pub(super) struct Part {
+    pub offsets: Range<i64>,
+    /// The leader epoch in which the log had these offsets. A later leader may give them to other records.
+    epoch: i32,
+    pub handled: Handled,
+}
+
+/// The progress of one share group in one topic.
+pub(super) struct Progress<'a> {
+    client: &'a Client,
+    /// Id of the consumer group.
+    group: String,
+    /// Its offsets and notes, as they were read.
+    stored: BTreeMap<TopicPartition, (i64, String)>,
+    pub parts: BTreeMap<TopicPartition, Part>,
+    lock: Option<Lock>,
+}
+
+impl<'a> Progress<'a> {
+    pub(super) async fn read(client: &'a Client, queue: &str, topic: &str) -> Result<Self, ResendError> {
+        let unreadable = |error| cannot(format!("read the topic {topic}"))(error);
+        let leaders = read::leaders(client, topic).await.map_err(unreadable)?;
+        let group = format!("{RESEND_PREFIX}{queue}");
+        // The ends are read after the progress, so that they cut off nothing that another run has just sent.
+        let stored = stored(client, &group).await?;
+        let starts = client.offsets_at(leaders.clone(), Spec::EARLIEST).await;
+        let ends = client.offsets_with_epochs(leaders.clone(), Spec::LATEST).await;
+        let mut parts = BTreeMap::new();
+        for (at, leader) in leaders {
+            let span = starts[&at].and_then(|start| Ok((start, ends[&at]?)));
+            let (start, (end, epoch)) = span.map_err(|code| unreadable(Error::from_code(code, None)))?;
+            let (offset, note) = stored.get(&at).map_or((0, ""), |(offset, note)| (*offset, note));
+            let known_end = match note.split_once('@').and_then(|(_, known)| known.parse().ok()) {
+                Some(known) if known < epoch => {
+                    end_of(client, &at, leader, known).await.map_err(unreadable)?
+                }
+                _ => None,
+            };
+            let unchanged = start..known_end.unwrap_or(end).max(start).min(end);
+            let handled = Handled::decode(offset, note.split('@').next().unwrap_or(note), &unchanged);
+            parts.insert(at, Part { offsets: start..end, epoch, handled });
+        }
+        Ok(Self { client, group, stored, parts, lock: None })
+    }
+
+    /// Keeps other runs out until [`unlock`](Self::unlock), which must also follow an error.
+    pub(super) async fn lock(&mut self) -> Result<(), ResendError> {
+        let lock = Lock::take(self.client, &self.group).await.map_err(self.unstored())?;
+        self.lock = lock;
+        if self.lock.is_none() || stored(self.client, &self.group).await? != self.stored {
+            return Err(ResendError::OtherRun);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn unlock(&mut self) {
+        if let Some(lock) = self.lock.take() {
+            lock.release(self.client, &self.group).await;
+        }
+    }
+
+    /// Returns the progress of a partition with these further offsets, if it can be stored.
+    pub(super) fn with(&self, at: &TopicPartition, offsets: Range<i64>) -> Result<Handled, ResendError> {
+        self.parts[at].handled.with(offsets).ok_or_else(|| ResendError::Scattered(at.clone()))
+    }
+
+    pub(super) fn set(&mut self, at: &TopicPartition, handled: Handled) {
+        self.parts.get_mut(at).expect("a partition of the topic").handled = handled;
+    }
+
+    pub(super) async fn store_all(&self) -> Result<(), ResendError> {
+        for at in self.parts.keys() {
+            self.store(at).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the progress of a partition, which also renews the lock.
+    pub(super) async fn store(&self, at: &TopicPartition) -> Result<(), ResendError> {
+        let stored = match self.commit(at, self.lock.as_ref()).await {
+            // A slow cluster has outlasted the lock. The next commit fails only if another run has it now.
+            Err(error) if error.code() == ErrorCode::UNKNOWN_MEMBER_ID => self.commit(at, None).await,
+            stored => stored,
+        };
+        stored.map_err(self.unstored())
+    }
+
+    async fn commit(&self, at: &TopicPartition, lock: Option<&Lock>) -> Result<(), Error> {
+        let (offset, ranges) = self.parts[at].handled.encode();
+        let partition = OffsetCommitRequestPartition::default()
+            .with_partition_index(at.partition)
+            .with_committed_offset(offset)
+            .with_committed_metadata(Some(text(&format!("{ranges}@{}", self.parts[at].epoch))));
+        let topic = OffsetCommitRequestTopic::default().with_name(text(&at.topic).into());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(text(&self.group).into())
+            .with_member_id(lock.map(|lock| lock.member.clone()).unwrap_or_default())
+            .with_generation_id_or_member_epoch(lock.map_or(-1, |lock| lock.generation))
+            .with_retention_time_ms(RETENTION_MS)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
+        self.client.call_in(COMMIT_VERSION, To::Group(&self.group), request).await.map(drop)
+    }
+
+    fn unstored(&self) -> impl FnOnce(Error) -> ResendError {
+        cannot(format!("store the progress in group {}", self.group))
+    }
+}
+
+async fn stored(
+    client: &Client,
+    group: &str,
+) -> Result<BTreeMap<TopicPartition, (i64, String)>, ResendError> {
+    let stored = client.committed_with_notes(group).await;
+    let stored = stored.map_err(cannot(format!("read the offsets of group {group}")))?;
+    Ok(stored.into_iter().map(|(at, (committed, note))| (at, (committed.offset, note))).collect())
+}
+
+/// Returns the offset from which a log has only records of later leader epochs (KIP-320), if it is known.
+async fn end_of(
+    client: &Client,
+    at: &TopicPartition,
+    leader: NodeId,
+    epoch: i32,
+) -> Result<Option<i64>, Error> {
+    let partition = OffsetForLeaderPartition::default().with_partition(at.partition).with_leader_epoch(epoch);
+    let topic = OffsetForLeaderTopic::default().with_topic(text(&at.topic).into());
+    let request = OffsetForLeaderEpochRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic.with_partitions(vec![partition])]);
+    let answer = client.call_in(4, To::Node(leader), request).await?;
+    let mut ends = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.end_offset);
+    Ok(ends.find(|end| *end >= 0))
+}

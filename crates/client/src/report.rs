@@ -1,0 +1,37 @@
+//! Asks a broker for its report (ADR 0067).
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use ottla_codec::messages::OttlaReportRequest;
+use ottla_report::{Report, progress::Log};
+use ottla_types::NodeId;
+
+use crate::{Client, To};
+
+impl Client {
+    /// Returns `None` if the broker runs Kafka, refuses, or does not answer in time.
+    pub fn report<'a>(
+        &'a self,
+        to: To<'a>,
+        request: OttlaReportRequest,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Option<Report>> {
+        Box::pin(async move {
+            let (_, answer) = self.once("report", to, timeout, |_| request).await.ok()?;
+            serde_json::from_slice(&answer.report).ok()
+        })
+    }
+
+    /// Asks a leader which record waits at each topic, partition and offset.
+    pub async fn probe(
+        &self,
+        leader: NodeId,
+        probes: &[(&str, i32, i64)],
+        timeout: Duration,
+    ) -> Option<Vec<Option<Log>>> {
+        let request =
+            OttlaReportRequest { probes: serde_json::to_vec(probes).ok()?.into(), ..Default::default() };
+        Some(self.report(To::Node(leader), request, timeout).await?.logs)
+    }
+}
