@@ -46,7 +46,7 @@ def test_fires_when_a_group_stops_reading(node, prometheus):
     prometheus.until_silent("ConsumerGroupLags")
     assert tiering.append(node, topic, batch)["ErrorCode"] == 0
     [summary] = prometheus.until_firing("ConsumerGroupLags")
-    assert all(word in summary for word in (group.name, "110000", topic))
+    assert all(word in summary for word in (group.name, "110000"))
     assert group.commit((topic, 0), 110_000) == 0
     prometheus.until_silent("ConsumerGroupLags")
 
@@ -117,4 +117,4 @@ def test_fires_when_a_group_without_details_lags(tmp_path):
             for _ in range(11):
                 assert tiering.append(node, topic, build_batch([b"x"] * 10_000))["ErrorCode"] == 0
             [summary] = prometheus.until_firing("ConsumerGroupLags")
-            assert summary == "Group omitted has not read 110000 records of its topics"
+            assert summary == "Group omitted has not read 110000 records"

@@ -108,7 +108,7 @@ def test_drain_makes_copies_when_another_broker_is_down(new_cluster):
     with Command(cluster, "drain", "6", "--moves-per-broker", "1", *AGREED) as first:
         first.until("one more copy of each partition", lambda: copies() == {0: 3, 1: 2, 2: 2})
         assert first.text.index(f"{TOPIC}-2") < first.text.index(f"{TOPIC}-0")
-        first.until_said("ottla cluster drain 5")
+        first.until_said(f"ottla cluster --bootstrap-server {cluster.bootstrap} drain 5")
         assert run(cluster, "drain", "5", *AGREED).status == 0
         assert first.status == 0
     until_whole(cluster, 3)

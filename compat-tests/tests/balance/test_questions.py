@@ -139,6 +139,7 @@ def test_refuses_when_broker_is_unknown(cluster, command):
 def test_drain_refuses_when_too_few_brokers_remain(cluster):
     done = run(cluster, "--json", "drain", "3", *AGREED)
     assert done.status == 1 and "triple" in done.json["error"]
+    assert f"ottla cluster --bootstrap-server {cluster.bootstrap} set-replication-factor" in done.json["error"]
 
 
 @pytest.mark.parametrize(

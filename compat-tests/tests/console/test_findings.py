@@ -46,6 +46,16 @@ def test_gives_only_a_note_when_a_third_rack_is_missing(new_cluster):
     assert until_findings(cluster.nodes[1], ("note", "needs a rack", ": weak-0."))["healthy"]
 
 
+def test_warns_when_only_one_broker_lacks_a_rack(new_cluster):
+    cluster = browser.with_consoles(new_cluster("1+2"))
+    cluster.nodes[2].overrides["broker.rack"] = "a"
+    cluster.nodes[2].configure()
+    node = cluster.start().nodes[2]
+    assert not until_findings(node, ("warning", "no rack", "Broker 3 has no rack"))["healthy"]
+    for text in (run(node, "balance", "--dry-run").text, page(node, "/brokers/balance")):
+        assert "Broker 3 has no broker.rack" in text
+
+
 def test_names_a_voter_at_once_when_it_has_just_died(new_cluster):
     cluster = browser.with_consoles(new_cluster("3+1")).start()
     node = cluster.nodes[4]

@@ -1,6 +1,7 @@
 """Causes each reason why a group or queue stands still or seems to, as far as one broker can (docs/diagnosis.md)."""
 
 import itertools
+import re
 import struct
 import time
 
@@ -9,6 +10,7 @@ from confluent_kafka import Producer
 
 from harness import balancing, tiering
 from harness.checks import balance
+from harness.checks.console import offsets, write
 from harness.checks.diagnosis import page, until_verdict
 from harness.clients import browser
 from harness.nodes.broker import Broker
@@ -173,6 +175,16 @@ def test_warns_when_the_topic_of_a_member_is_missing(new_scene, kind, verdict):
     scene.shows("warning", verdict)
 
 
+@pytest.mark.parametrize("kind", ["consumer", "share"])
+def test_gives_a_note_when_a_new_group_awaits_partitions(new_scene, kind):
+    """The member would get its partitions with its next heartbeat, which never comes."""
+    scene = new_scene()
+    scene.join(kind, topic := f"late-{scene.name}")
+    scene.shows("warning", "no partitions")
+    scene.client.create(topic, 1)
+    scene.shows("note", "rebalancing", "Assigning")
+
+
 def test_warns_when_no_member_has_a_partition_with_records(new_scene):
     scene = new_scene(2)
     scene.write(1, 1)
@@ -278,8 +290,7 @@ def test_gives_only_notes_when_a_wait_has_just_begun(new_scene):
     queue.shows("note", "blocked key")
 
 
-@pytest.mark.long
-def test_gives_a_bound_when_queues_share_dead_letters(new_scene):
+def test_blames_one_queue_when_queues_share_dead_letters(new_scene):
     failing, sound = (new_scene(config={LETTERS: "dlq.both"}) for _ in range(2))
     sound.client.ask(*requests.create_topic(7, "dlq.both", [[1]], {"errors.deadletterqueue.group.enable": "true"}))
     for scene, outcome in ((failing, REJECT), (sound, ACCEPT)):
@@ -288,9 +299,23 @@ def test_gives_a_bound_when_queues_share_dead_letters(new_scene):
         worker.take()
         assert worker.acknowledge(ack(0, 0, outcome)) == 0
     failing.shows("warning", "dead letters", "up to 1 dead letter")
+    sound.shows("good", "finished")
+    # The diagnosis reads only a limited number of bytes.
+    write(sound.broker, "dlq.both", [{"value": "x" * 600_000}] * 3)
     sound.shows("unknown", "dead letters", "which other queues use")
     assert balancing.run(sound.broker, "resend-dead-letters", sound.name, "--yes").status == 0
     sound.shows("good", "finished")
+
+
+@pytest.mark.long
+def test_charts_no_lag_when_only_a_marker_follows(new_scene, broker):
+    scene = new_scene()
+    scene.transaction().commit_transaction()
+    until("the marker", lambda: offsets(broker, scene.name) == (0, 2))
+    scene.commit(1)
+    points = lambda: re.findall(r"UTC\|(\d+) record", page(broker, "/groups/show", group=scene.name))
+    # The last point is the page's own measurement.
+    assert set(until("a sample", lambda: points()[:-1])) == {"0"}
 
 
 @pytest.mark.long

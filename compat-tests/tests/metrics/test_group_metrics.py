@@ -1,7 +1,11 @@
 """Metrics of consumer groups (KIP-848) and Streams groups (KIP-1071)."""
 
+import re
+from urllib.request import urlopen
+
 import pytest
 
+from harness.checks.console import commit, create, write
 from harness.checks.metrics import Monitored, sample
 from harness.clients.rdkafka import create_topic
 from harness.nodes.broker import Broker
@@ -102,3 +106,17 @@ def test_shows_lag_members_and_state_of_each_group(monitored):
         "consumer-stuck": 2
     }
     assert by_group("ottla_group_rebalancing") == dict.fromkeys(stable, 0) | {"consumer-stuck": 1, "streams-stuck": 1}
+
+
+@pytest.mark.only("ottla", reason="Kafka has no metrics of single groups")
+def test_counts_no_lag_when_unread_records_are_deleted(new_broker):
+    """kafka_exporter counts them, and so do the metrics with its names. The log names the port."""
+    broker = new_broker(PROPERTIES | {"ottla.http.address": "127.0.0.1:0"}).start()
+    write(broker, create(broker, "orders"), [{"value": "x"}] * 10)
+    commit(broker, "readers", "orders", {0: 1})
+    topics = [{"Name": "orders", "Partitions": [{"PartitionIndex": 0, "Offset": 8}]}]
+    with Connection(broker) as connection:
+        connection.ask("DeleteRecords", 1, {"Topics": topics, "TimeoutMs": 30_000})
+    with urlopen(re.search(r"Metrics and health are at (\S+)", broker.log)[1] + "/metrics") as page:
+        lags = re.findall(r"^(\w+_lag\w*)\{consumergroup.* (\d+)$", page.read().decode(), re.MULTILINE)
+    assert dict(lags) == {"ottla_group_lag": "2", "kafka_consumergroup_lag_sum": "9", "kafka_consumergroup_lag": "9"}

@@ -16,7 +16,7 @@ use std::{ffi::OsString, fmt::Display, process::ExitCode};
 
 use anyhow::{Result, anyhow};
 use clap::{CommandFactory as _, Parser as _};
-use ottla_balancer_core::Quorum;
+use ottla_balancer_core::{Quorum, with_program};
 use ottla_balancer_manager::{CALL_TIMEOUT, Survey};
 use ottla_client::{Client, ClientOptions, Error, Failure as _};
 use ottla_config::Jvm;
@@ -43,7 +43,7 @@ pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)
     };
     let mut output = Output { console: Console::default(), json: args.json, program: args.program() };
     let code = wait(execute(&args, &mut output)).unwrap_or_else(|error| {
-        let text = format!("{error:#}");
+        let text = with_program(format_args!("{error:#}"), &output.program);
         output.object(|| json!({ "error": text }));
         console::error(&format!("error: {text}\n"));
         FAILED

@@ -21,7 +21,7 @@ pub use continuous::{Continuous, Outages, Policy, Report};
 pub use faults::Pause;
 pub use health::{Dependents, Quorum, Voter};
 pub use mover::{End, Limits, Mover, Progress};
-pub use plan::{Factor, Goals, Load, Move, Plan, Problem, Reason};
+pub use plan::{Factor, Goals, Load, Move, Plan, Problem, Reason, with_program};
 pub use planner::plan;
 pub use racks::{FewerRacks, RackLoss};
 pub use traffic::Traffic;

@@ -68,6 +68,8 @@ pub struct Plan {
     pub problems: Vec<Problem>,
     /// Brokers that keep fewer replicas than others, because all their disks are close to the limit.
     pub nearly_full: Vec<NodeId>,
+    /// Running brokers without a rack, in a cluster that has racks.
+    pub without_rack: Vec<NodeId>,
     /// Load of each broker now, sorted by id. Leaders are the current ones.
     pub before: Vec<Load>,
     /// Load of each broker after the moves, sorted by id.
@@ -209,6 +211,11 @@ impl fmt::Display for Reason {
             Self::Leaders => "leaders",
         })
     }
+}
+
+/// Returns a message whose suggested commands begin with `program`, which has the user's connection options.
+pub fn with_program(message: impl fmt::Display, program: &str) -> String {
+    message.to_string().replace("ottla cluster ", &format!("{program} "))
 }
 
 /// Commands and the continuous balancer take the disk limit from different places.

@@ -142,9 +142,11 @@ fn of_broker(facts: &Facts, id: NodeId) -> Option<Finding> {
     Some(match (state, facts.replicas_on(id)) {
         (BrokerState::Running, _) => return None,
         (BrokerState::Cordoned, Some(replicas @ 1..)) => {
-            found(&format!("is cordoned, and still has {}", count(replicas, "replica")))
-                .remedy("A drain moves them away.")
-                .step(Step::Drain(id))
+            let finding = found(&format!("is cordoned, and still has {}", count(replicas, "replica")));
+            match can_drain(facts, id) {
+                true => finding.remedy("A drain moves them away.").step(Step::Drain(id)),
+                false => finding.remedy("Too few other brokers can take them. Add a broker before a drain."),
+            }
         }
         (BrokerState::Cordoned, _) => found("is cordoned, so it gets no new replicas")
             .remedy("To use it again, delete its setting cordoned.log.dirs."),
@@ -157,10 +159,18 @@ fn of_broker(facts: &Facts, id: NodeId) -> Option<Finding> {
                 .remedy("Start it. If it is gone for good, unregister it.")
                 .step(Step::Unregister(id))
         }
+        (BrokerState::Down, _) if !can_drain(facts, id) => found("is down or cut off")
+            .remedy("Check its process, its log and its network. If it is gone for good, replace it."),
         (BrokerState::Down, _) => found("is down or cut off")
             .remedy("Check its process, its log and its network. If it is gone for good, drain it.")
             .step(Step::Drain(id)),
     })
+}
+
+/// True if the other running brokers are enough for the largest replication factor.
+fn can_drain(facts: &Facts, id: NodeId) -> bool {
+    let others = facts.brokers.iter().filter(|broker| broker.id != id && !broker.is_fenced).count();
+    facts.layout.iter().flat_map(|layout| &layout.states).all(|topic| topic.replicas <= others)
 }
 
 /// Returns the worst finding on a log dir of a broker.

@@ -186,6 +186,18 @@ impl<'a> Groups<'a> {
         self.writers.get(topic).is_some_and(|writers| writers.len() > 1) || of_others.any(|it| it == topic)
     }
 
+    /// Returns the queues whose waiting dead letters may all be those of other queues, each with its topic.
+    #[must_use]
+    pub fn with_unproven_letters(&self) -> Vec<(String, String)> {
+        let unproven = |group: &'a GroupLag| {
+            let positions = self.positions(group);
+            let finding = self.dead_letters(group, &positions)?;
+            let topic = positions.iter().find_map(|position| position.queue?.dead_letter_topic.clone())?;
+            (finding.severity == Unknown && finding.step.is_some()).then(|| (group.id.clone(), topic))
+        };
+        self.listed().filter(|group| group.is_queue()).filter_map(unproven).collect()
+    }
+
     fn dead_letters(&self, group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
         if positions.iter().any(|it| it.queue.is_some_and(|queue| queue.hides_dead_letters)) {
             return Some(cluster::hidden("the queue's dead letters", "their topic"));
@@ -224,7 +236,7 @@ impl<'a> Groups<'a> {
 fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> {
     let is_idle =
         group.members > 0 && group.has_assignment() && !positions.iter().any(|it| it.place.is_assigned);
-    let is_in_time = positions.iter().all(|it| it.age().is_young());
+    let is_in_time = positions.iter().all(|it| it.age().is_young() || it.has_new_record());
     let state = match group.state.as_str() {
         "NotReady" => Some(
             Finding::new(
@@ -235,10 +247,8 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
             .remedy("The application's log names them. Create them, or correct their partitions."),
         ),
         "Stable" | "Empty" => (is_idle && !group.hides_topics).then(|| {
-            Finding::new(Warning, "no partitions", "The group has members, but none has a partition.").remedy(
-                "New members get partitions within seconds. If this lasts, check that their topics exist, \
-                 and that they may describe them.",
-            )
+            Finding::new(Warning, "no partitions", "The group has members, but none has a partition.")
+                .remedy("Check that their topics exist, and that they may describe them.")
         }),
         state => Some(
             Finding::new(

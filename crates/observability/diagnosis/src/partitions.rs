@@ -107,7 +107,17 @@ pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
     let severity = if racks.len() > 2 { Warning } else { Note };
     let state = "would fall below min.insync.replicas if one rack fails";
     let weak = all_with(facts, Condition::NeedsRack, severity, "needs a rack", state);
+    let without = facts.brokers.iter().filter(|broker| broker.rack.is_none() && !broker.is_fenced);
+    let without = Vec::from_iter(without.map(|broker| broker.id.to_string())).join(", ");
     let found = [
+        (racks.len() > 1 && !without.is_empty()).then(|| {
+            Finding::new(
+                Warning,
+                "no rack",
+                format!("Broker {without} has no rack, although others have one."),
+            )
+            .remedy("It counts as a further rack, so replicas may depend on one real rack. Set broker.rack.")
+        }),
         lost.map(|it| {
             it.remedy("Balance the cluster, with a usable broker in each rack.").step(Step::Balance)
         }),

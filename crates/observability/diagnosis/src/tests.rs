@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_balancer_core::Quorum;
 use ottla_report::{
-    GroupLag, Queue, QueueLimit, Report, part,
+    GroupLag, Queue, QueueLimit, Report, TopicState, part,
     progress::{Log, Motion, Next, Place},
 };
 
@@ -175,4 +175,16 @@ fn calls_an_offset_still_only_when_it_had_lag_all_along() {
     assert_eq!(motions.of(key, 3, later), Motion::Moves);
     motions.expire(later);
     assert_eq!(motions.of(key, 2, later), Motion::Unknown);
+}
+
+#[test]
+fn offers_a_drain_only_when_enough_brokers_remain() {
+    for (replicas, step) in [(1, Some(Step::Drain(2))), (2, None)] {
+        let mut facts = facts(Next::Nothing, Motion::Moves);
+        facts.brokers.push(Broker { id: 2, is_fenced: true, ..Broker::default() });
+        let states = vec![TopicState { replicas, ..TopicState::default() }];
+        facts.layout = Some(Report { states, shares: vec![(2, 1, 0)], ..Report::default() });
+        let finding = Diagnosis::of(&facts).cluster.remove(0);
+        assert_eq!((finding.remedy.contains("drain"), finding.step), (step.is_some(), step));
+    }
 }

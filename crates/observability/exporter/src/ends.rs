@@ -13,6 +13,7 @@ use ottla_codec::messages::ApiVersionsRequest;
 use ottla_membership::broker_client;
 use ottla_metadata::Image;
 use ottla_replica_manager::ReplicaManager;
+use ottla_report::progress::{MAX_PROBES, Next};
 use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 
@@ -21,6 +22,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// High watermarks by partition.
 pub(crate) type Ends = HashMap<TopicPartition, Offset>;
+
+/// Committed offsets with their partitions.
+pub(crate) type Places = HashSet<(TopicPartition, Offset)>;
 
 /// Connections to other brokers.
 pub struct Leaders {
@@ -56,18 +60,18 @@ impl Leaders {
     pub(crate) async fn ends(
         &self,
         replicas: &ReplicaManager,
-        partitions: HashSet<TopicPartition>,
+        partitions: &HashSet<TopicPartition>,
         are_all: bool,
     ) -> Ends {
         let image = replicas.image();
-        let current = self.current(replicas, &image, &partitions, Spec::LATEST).await;
+        let current = self.current(replicas, &image, partitions, Spec::LATEST).await;
         let mut known = self.known.lock();
         let before = if are_all { std::mem::take(&mut *known) } else { known.clone() };
         let mut ends = Ends::new();
         for partition in partitions {
             let Some(topic) = image.topic(&partition.topic) else { continue };
             let id = TopicPartitionId { topic: topic.id, partition: partition.partition };
-            let end = current.get(&partition).copied().or_else(|| {
+            let end = current.get(partition).copied().or_else(|| {
                 let own = replicas.by_id(id).map(|replica| replica.view().high_watermark);
                 own.max(before.get(&id).copied())
             });
@@ -76,7 +80,7 @@ impl Leaders {
                 if replicas.by_id(id).is_none_or(|replica| replica.view().high_watermark != end) {
                     known.insert(id, end);
                 }
-                ends.insert(partition, end);
+                ends.insert(partition.clone(), end);
             }
         }
         ends
@@ -89,6 +93,25 @@ impl Leaders {
         partitions: &HashSet<TopicPartition>,
     ) -> Ends {
         self.current(replicas, &replicas.image(), partitions, Spec::EARLIEST).await
+    }
+
+    /// Returns those offsets after which their leaders find no record. Asks each leader once.
+    pub(crate) async fn finished(&self, image: &Image, places: Places) -> Places {
+        let mut by_leader = HashMap::<_, Vec<_>>::new();
+        for (at, offset) in &places {
+            let leader = image.partition(&at.topic, at.partition).filter(|it| it.has_leader());
+            let Some(leader) = leader.map(|it| it.leader) else { continue };
+            by_leader.entry(leader).or_default().push((&*at.topic, at.partition, *offset));
+        }
+        let mut asked = Vec::new();
+        for (leader, mut probes) in by_leader {
+            probes.truncate(MAX_PROBES);
+            asked.push(async move { (self.client.probe(leader, &probes, TIMEOUT).await, probes) });
+        }
+        let answers = join_all(asked).await.into_iter();
+        let answers = answers.flat_map(|(logs, probes)| logs.into_iter().flatten().zip(probes));
+        let finished = answers.filter(|(log, _)| log.is_some_and(|log| log.next == Next::Nothing));
+        finished.map(|(_, (topic, index, offset))| (TopicPartition::new(topic, index), offset)).collect()
     }
 
     /// Returns the starts or ends that in-sync replicas on this broker have, or that leaders tell in time.

@@ -23,7 +23,10 @@ use ottla_types::{ErrorCode, Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::{Broker, Detail, ends::Ends};
+use crate::{
+    Broker, Detail,
+    ends::{Ends, Places},
+};
 
 /// Timeout for a coordinator's list of groups, and again for their offsets. Both can wait for other replicas.
 /// Afterwards, the page shows the coordinator's last answer.
@@ -31,6 +34,18 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of offsets above which a look at all of them leaves the worker thread.
 const MANY_OFFSETS: usize = 10_000;
+
+/// Largest lag of a partition, in offsets, for which the charts check whether only markers are left.
+const MAX_MARKERS: i64 = 16;
+
+/// The two meanings of lag.
+#[derive(Clone, Copy)]
+enum Lag {
+    /// All offsets after the committed one, as kafka_exporter counts them.
+    Offsets,
+    /// Only those from the first record on that the group can still read.
+    Waiting,
+}
 
 /// States of classic groups, as in the names of Kafka's metrics.
 const CLASSIC_STATES: &[&str] = &["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty"];
@@ -51,8 +66,9 @@ pub(crate) struct Groups {
     /// True if each coordinator has answered.
     pub(crate) is_complete: bool,
     ends: Ends,
-    /// The first offsets. Metrics have none, because kafka_exporter counts deleted records as lag.
     starts: Ends,
+    /// The committed offsets after which only transaction markers and aborted records follow.
+    finished: Places,
 }
 
 /// A group with its committed offsets.
@@ -99,16 +115,6 @@ pub(crate) struct KnownGroups(Mutex<HashMap<i32, Shard>>);
 impl KnownGroups {
     /// Describes all groups or `only` one, sorted by id. A slow coordinator does not affect the others.
     pub(crate) async fn describe(&self, broker: &Broker, only: Option<&str>) -> Groups {
-        self.ask(broker, only, false).await
-    }
-
-    /// Same as [`describe`](Self::describe), but deleted records are no lag. Keeps no offsets, because that
-    /// would cost memory without a browser.
-    pub(crate) async fn for_report(broker: &Broker, only: Option<&str>) -> Groups {
-        Self::default().ask(broker, only, true).await
-    }
-
-    async fn ask(&self, broker: &Broker, only: Option<&str>, with_starts: bool) -> Groups {
         let mut asked = Vec::new();
         for (partition, listing) in broker.groups.submit_by_partition(&ListGroups::default()) {
             let answer = describe_shard(listing, only, |group, fetch| broker.groups.submit(group, fetch));
@@ -119,12 +125,11 @@ impl KnownGroups {
         let are_all = only.is_none() && is_complete;
         let (groups, stale) = self.update(answers);
         let partitions = block_in_place_if(offset_count(&groups) > MANY_OFFSETS, || partitions(&groups));
-        let purgeable = if with_starts { partitions.clone() } else { HashSet::new() };
         let (ends, starts) = futures::join!(
-            broker.leaders.ends(&broker.replicas, partitions, are_all),
-            broker.leaders.starts(&broker.replicas, &purgeable),
+            broker.leaders.ends(&broker.replicas, &partitions, are_all),
+            broker.leaders.starts(&broker.replicas, &partitions),
         );
-        Groups { groups, stale, is_complete, ends, starts }
+        Groups { groups, stale, is_complete, ends, starts, finished: HashSet::new() }
     }
 
     /// Stores the answers, and forgets the coordinators that have moved away. A coordinator without an answer
@@ -241,7 +246,7 @@ impl Groups {
 
     /// Returns each group with its lag in each topic.
     pub(crate) fn lags(&self) -> Vec<GroupLag> {
-        let lag = |topic: &Topic| (topic.name.to_string(), self.lag(topic).unwrap_or(0));
+        let lag = |topic: &Topic| (topic.name.to_string(), self.lag(topic, Lag::Waiting).unwrap_or(0));
         let groups = self.groups.iter().map(|group| GroupLag {
             id: group.listed.group_id.to_string(),
             kind: group.listed.group_type.name().to_owned(),
@@ -253,19 +258,33 @@ impl Groups {
         groups.collect()
     }
 
+    /// Finds the groups that only seem to be behind, because markers follow their last record.
+    pub(crate) async fn skip_markers(&mut self, broker: &Broker) {
+        let topics = self.groups.iter().flat_map(|group| &group.topics);
+        let near_end = topics.flat_map(|topic| {
+            let near = self.offsets(topic, Lag::Waiting).filter(|it| matches!(it.2, Some(1..=MAX_MARKERS)));
+            near.map(|(index, offset, _)| (TopicPartition::new(topic.name.clone(), index), offset))
+        });
+        let near_end = block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || near_end.collect());
+        self.finished = broker.leaders.finished(&broker.replicas.image(), near_end).await;
+    }
+
     /// Returns each partition with its committed offset, and its lag if that is known.
-    fn offsets(&self, topic: &Topic) -> impl Iterator<Item = (i32, i64, Option<i64>)> {
-        let mut key = TopicPartition { topic: topic.name.clone(), partition: 0 };
+    fn offsets(&self, topic: &Topic, kind: Lag) -> impl Iterator<Item = (i32, i64, Option<i64>)> {
         topic.offsets.iter().filter(|(_, offset)| *offset >= 0).map(move |&(partition, offset)| {
-            key.partition = partition;
-            let first = self.starts.get(&key).map_or(offset, |start| offset.max(*start));
-            (partition, offset, self.ends.get(&key).map(|end| (end - first).max(0)))
+            let place = (TopicPartition::new(topic.name.clone(), partition), offset);
+            let first = match kind {
+                Lag::Offsets => offset,
+                Lag::Waiting if self.finished.contains(&place) => Offset::MAX,
+                Lag::Waiting => self.starts.get(&place.0).map_or(offset, |start| offset.max(*start)),
+            };
+            (partition, offset, self.ends.get(&place.0).map(|end| end.saturating_sub(first).max(0)))
         })
     }
 
     /// Returns the lag in a topic. A partition whose end was never known does not hide the lag of the others.
-    fn lag(&self, topic: &Topic) -> Option<i64> {
-        self.offsets(topic).filter_map(|(.., lag)| lag).reduce(i64::saturating_add)
+    fn lag(&self, topic: &Topic, kind: Lag) -> Option<i64> {
+        self.offsets(topic, kind).filter_map(|(.., lag)| lag).reduce(i64::saturating_add)
     }
 }
 

@@ -156,17 +156,17 @@ impl Exporter {
     async fn lags(&self, broker: &Broker, sample: &mut Sample) -> (HashMap<String, i64>, Vec<String>) {
         let mut report = Report::default();
         let lacks_queues = broker.deliveries.may_lack_queues();
-        let described = self.add_groups(&mut report, broker, None).await;
+        let mut described = self.add_groups(&mut report, broker, None).await;
+        described.skip_markers(broker).await;
         self.note_motions(&described, &report);
         sample.lacks_groups = report.lacks_groups || has_offline_partition(&broker.replicas.image());
         let partial = described.with_unknown_lag();
         sample.lacks_groups |= !partial.is_empty();
         sample.lacks_groups |= lacks_queues || report.queues.iter().any(|queue| queue.load_error.is_some());
-        let Report { groups, queues, .. } = report;
-        let groups = groups.into_iter().filter(|group| !group.topics.is_empty());
+        let groups = described.lags().into_iter().filter(|group| !group.topics.is_empty());
         let groups = groups.map(|group| (group.id, group.topics.iter().map(|(_, lag)| lag).sum()));
         let mut lags: HashMap<String, i64> = groups.collect();
-        queues.into_iter().for_each(|queue| *lags.entry(queue.group).or_default() += queue.lag);
+        report.queues.into_iter().for_each(|queue| *lags.entry(queue.group).or_default() += queue.lag);
         (lags, partial)
     }
 }

@@ -215,6 +215,7 @@ impl Exporter {
     pub async fn listen(self: &Arc<Self>, address: &str) {
         match TcpListener::bind(address).await {
             Ok(listener) => {
+                let address = listener.local_addr().map_or(address.to_owned(), |bound| bound.to_string());
                 info!("Metrics and health are at http://{address}");
                 ottla_http::start("metrics-server", listener, None, http::routes(self.clone())).detach();
             }

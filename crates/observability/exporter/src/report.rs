@@ -76,7 +76,8 @@ impl Exporter {
 
     /// Adds the groups that this broker coordinates, and the share partitions that it leads.
     pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) -> Groups {
-        let groups = KnownGroups::for_report(broker, id).await;
+        // A report keeps no offsets, because they would cost memory without a browser.
+        let groups = KnownGroups::default().describe(broker, id).await;
         report.groups = groups.lags();
         let queues = shares::describe(&broker.deliveries).await;
         report.lacks_groups = !groups.is_complete || queues.is_none();

@@ -60,6 +60,7 @@ pub fn gather<'a>(
             }
             logs::name_transactions(client, &mut facts).await;
             queues::count_dead_letters(client, &mut facts).await;
+            queues::drop_foreign_letters(client, &mut facts).await;
         }
         foreign::mark(&mut facts);
         Ok((nodes, facts))
@@ -87,21 +88,17 @@ async fn reports(
 ) -> BTreeMap<NodeId, Report> {
     let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
         let request = OttlaReportRequest { parts, name: name.map(text), ..Default::default() };
-        Some((node.id, report(client, To::Node(node.id), request).await?))
+        Some((node.id, client.report(To::Node(node.id), request, CALL_TIMEOUT).await?))
     });
     join_all(asked).await.into_iter().flatten().collect_tree()
 }
 
 /// Prefers the broker that has listed the nodes, so that both answers come from the same metadata.
 async fn layout(client: &Client, facts: &Facts) -> Option<Report> {
-    let ask = |to| report(client, to, OttlaReportRequest { parts: part::STATES, ..Default::default() });
+    let request = OttlaReportRequest { parts: part::STATES, ..Default::default() };
+    let ask = |to| client.report(to, request.clone(), CALL_TIMEOUT);
     match ask(To::Any).await {
         None => ask(To::Node(*facts.reports.keys().next()?)).await,
         found => found,
     }
-}
-
-async fn report(client: &Client, to: To<'_>, request: OttlaReportRequest) -> Option<Report> {
-    let (_, answer) = client.once("report", to, CALL_TIMEOUT, |_| request).await.ok()?;
-    serde_json::from_slice(&answer.report).ok()
 }

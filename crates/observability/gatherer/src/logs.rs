@@ -6,13 +6,14 @@ use std::{
 };
 
 use futures::future::join_all;
+use ottla_balancer_manager::CALL_TIMEOUT;
 use ottla_client::{Client, To};
-use ottla_codec::messages::{ListTransactionsRequest, OttlaReportRequest};
+use ottla_codec::messages::ListTransactionsRequest;
 use ottla_diagnosis::{Facts, Groups, PATIENCE_MS};
 use ottla_report::progress::{Log, MAX_PROBES, Next};
 use ottla_types::NodeId;
 
-use crate::{STEP_TIMEOUT, report};
+use crate::STEP_TIMEOUT;
 
 type Probe<'a> = (&'a str, i32, i64);
 type Logs = HashMap<String, HashMap<(i32, i64), Log>>;
@@ -59,11 +60,9 @@ async fn ask(client: &Client, leader: NodeId, groups: &Groups<'_>, logs: &RefCel
         if part.is_empty() {
             return;
         }
-        let probes = serde_json::to_vec(&part).unwrap_or_default().into();
-        let request = OttlaReportRequest { probes, ..Default::default() };
-        let Some(answer) = report(client, To::Node(leader), request).await else { return };
+        let Some(answers) = client.probe(leader, &part, CALL_TIMEOUT).await else { return };
         let mut logs = logs.borrow_mut();
-        for (&(topic, partition, offset), log) in part.iter().zip(answer.logs) {
+        for (&(topic, partition, offset), log) in part.iter().zip(answers) {
             if let Some((log, table)) = log.zip(logs.get_mut(topic)) {
                 table.insert((partition, offset), log);
             }

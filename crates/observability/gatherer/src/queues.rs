@@ -2,13 +2,19 @@
 
 use std::collections::{HashMap, HashSet};
 
-use ottla_client::{Client, Spec};
+use ottla_client::{
+    Client, Spec,
+    dead_letters::{Access, Choice, DeadLetters},
+};
 use ottla_diagnosis::{Facts, Groups};
 use ottla_report::Queue;
 use ottla_types::{ErrorCode, TopicPartition};
 use tokio::time::timeout;
 
 use crate::STEP_TIMEOUT;
+
+/// Bytes of a shared topic's dead letters that are read for one queue. Beyond them, its count stays a bound.
+const READ_BYTES: usize = 1 << 20;
 
 /// Adds the stored progress of share partitions that their leaders have not loaded.
 ///
@@ -76,6 +82,25 @@ pub(crate) async fn count_dead_letters(client: &Client, facts: &mut Facts) {
         for (group, topic) in with(true) {
             if let Ok(count) = client.waiting_dead_letters(group, topic).await {
                 counts.insert((*group).clone(), count);
+            }
+        }
+    };
+    _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
+}
+
+/// Clears the count of each queue that has only the dead letters of other queues in its topic.
+pub(crate) async fn drop_foreign_letters(client: &Client, facts: &mut Facts) {
+    let unsure = Groups::of(facts).with_unproven_letters();
+    let access = Access { client, fetcher: client, record_limit: READ_BYTES, stops: &|| false };
+    let asked = async {
+        for (group, topic) in unsure {
+            let choice = Choice { group: group.clone(), topic: Some(topic), ..Choice::default() };
+            if let Ok(mut letters) = DeadLetters::open(access, choice).await
+                && let Ok(count) = letters.count(READ_BYTES, &mut |_, _, _| {}).await
+                && count.is_complete
+                && count.total() == 0
+            {
+                facts.dead_letters.insert(group, 0);
             }
         }
     };

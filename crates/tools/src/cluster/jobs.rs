@@ -44,7 +44,7 @@ pub(super) async fn balance(client: &Client, options: &Options, output: &mut Out
             options,
         )?;
         let mut signals = Signals::catch()?;
-        match carry_out(watch, goals, &plan, options, &mut signals).await? {
+        match carry_out(watch, goals, &plan, options, Meter::new(&mut signals, &output.program)).await? {
             Outcome::Interrupted => return interrupted(&plan, output),
             Outcome::Done(moves) => output.say(format_args!("Finished {}.", count(moves, "move"))),
         }
@@ -71,7 +71,8 @@ pub(super) async fn drain(
     }
     confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), &plan, options)?;
     let mut signals = Signals::catch()?;
-    let outcome = carry_out(watch, goals.clone(), &plan, options, &mut signals).await;
+    let meter = Meter::new(&mut signals, &output.program);
+    let outcome = carry_out(watch, goals.clone(), &plan, options, meter).await;
     if !outcome.as_ref().is_ok_and(|outcome| *outcome != Outcome::Interrupted) {
         if goals.leaving.iter().any(|id| survey.cluster.runs(*id)) {
             output.say(
@@ -132,7 +133,9 @@ pub(super) async fn set_factor(
         cluster.has_own_throttle() && !cluster.partitions().any(|(_, it)| it.is_moving());
     if !is_reached(&cluster, &goals) || has_unused_throttle {
         confirm(&format!("Change the replication factor of {topic} to {replicas}?"), &plan, options)?;
-        if carry_out(watch, goals, &plan, options, &mut Signals::catch()?).await? == Outcome::Interrupted {
+        let mut signals = Signals::catch()?;
+        let meter = Meter::new(&mut signals, &output.program);
+        if carry_out(watch, goals, &plan, options, meter).await? == Outcome::Interrupted {
             return interrupted(&plan, output);
         }
     }
@@ -180,12 +183,12 @@ async fn carry_out(
     goals: Goals,
     plan: &Plan,
     options: &Options,
-    signals: &mut Signals,
+    mut meter: Meter<'_>,
 ) -> Result<Outcome> {
     // Later plans of the run need the same consent as the first one.
     let goals = Goals { keeps_racks: !options.allow_fewer_racks, ..goals };
     let limits = Limits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
-    Ok(Run::new(watch, goals, limits, &mut Meter::new(signals)).carry_out(plan).await?)
+    Ok(Run::new(watch, goals, limits, &mut meter).carry_out(plan).await?)
 }
 
 /// Waits until a broker has stopped, and unregisters it. False if a signal ends the wait.

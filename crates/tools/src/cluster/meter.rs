@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle};
-use ottla_balancer_core::Progress;
+use ottla_balancer_core::{Progress, with_program};
 use ottla_balancer_manager::Operator;
 use ottla_types::Millis;
 
@@ -17,6 +17,8 @@ const LINE_MS: i64 = 10_000;
 
 pub(super) struct Meter<'a> {
     signals: &'a mut Signals,
+    /// The beginning of suggested commands.
+    program: &'a str,
     bar: ProgressBar,
     /// Bytes that were left at the last step.
     left: u64,
@@ -26,10 +28,10 @@ pub(super) struct Meter<'a> {
 }
 
 impl<'a> Meter<'a> {
-    pub(super) fn new(signals: &'a mut Signals) -> Self {
+    pub(super) fn new(signals: &'a mut Signals, program: &'a str) -> Self {
         let style = ProgressStyle::with_template("{bar:24} {wide_msg}").expect("the template is valid");
         let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
-        Self { signals, bar, left: 0, printed: None, is_paused: false }
+        Self { signals, program, bar, left: 0, printed: None, is_paused: false }
     }
 }
 
@@ -54,7 +56,7 @@ impl Operator for Meter<'_> {
     /// Prints the begin of a pause with its reason, and its end.
     fn pause(&mut self, reason: Option<String>) {
         match (std::mem::replace(&mut self.is_paused, reason.is_some()), reason) {
-            (false, Some(reason)) => self.note(&format!("Paused: {reason}")),
+            (false, Some(reason)) => self.note(&format!("Paused: {}", with_program(reason, self.program))),
             (true, None) => self.note("Going on."),
             _ => {}
         }

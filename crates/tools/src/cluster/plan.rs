@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Result, bail, ensure};
 use indicatif::HumanDuration;
-use ottla_balancer_core::{Load, Plan, Reason};
+use ottla_balancer_core::{Load, Plan, Reason, with_program};
 use serde_json::{Value, json};
 
 use super::{Output, args::Options, count, few, size};
@@ -64,7 +64,12 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
     });
     table(["BROKER", "REPLICAS", "LEADERS", "SIZE", "WRITES"], loads, output);
     output.line("");
-    plan.problems.iter().for_each(|problem| output.line(format_args!("Warning: {problem}")));
+    for problem in &plan.problems {
+        output.line(format!("Warning: {}", with_program(problem, &output.program)));
+    }
+    for id in &plan.without_rack {
+        output.line(format_args!("Warning: Broker {id} has no broker.rack, so it counts as a further rack."));
+    }
     if !plan.nearly_full.is_empty() {
         let brokers = few(&plan.nearly_full);
         output.line(format_args!(

@@ -17,12 +17,15 @@ pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     let moves = moves.into_iter().map(|(one, _)| one).collect();
     let before = cluster.loads();
     let after = loads(model);
+    let has_racks = cluster.brokers.iter().any(|broker| broker.rack.is_some());
+    let without_rack = cluster.brokers.iter().filter(|it| it.running && it.rack.is_none() && has_racks);
     Plan {
         moves,
         fewer_racks: None,
         failed_dirs: failed_dirs(model),
         problems: problems(model),
         nearly_full: nearly_full(model, &after),
+        without_rack: without_rack.map(|broker| broker.id).collect(),
         before,
         after,
     }

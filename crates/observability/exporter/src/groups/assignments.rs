@@ -16,14 +16,19 @@ use ottla_types::TopicPartitionId;
 
 use crate::Broker;
 
-/// The topics that concern a group, each with the partitions that members have.
+/// The partitions of a group's members.
 #[derive(Default)]
-pub(super) struct Assignment(pub(super) BTreeMap<Arc<str>, HashSet<i32>>);
+pub(super) struct Assignment {
+    /// The topics that concern the group, each with the partitions that members have.
+    pub(super) topics: BTreeMap<Arc<str>, HashSet<i32>>,
+    /// True if the members still wait for their first partitions, although their topics exist.
+    pub(super) is_due: bool,
+}
 
 impl Assignment {
     fn assign(&mut self, image: &Image, topic: &str, partition: i32) {
         if let Some(topic) = image.topic(topic).filter(|topic| topic.partition(partition).is_some()) {
-            self.0.entry(topic.name.clone()).or_default().insert(partition);
+            self.topics.entry(topic.name.clone()).or_default().insert(partition);
         }
     }
 
@@ -32,6 +37,15 @@ impl Assignment {
             if let Some(topic) = image.topic_by_id(id.topic) {
                 self.assign(image, &topic.name, id.partition);
             }
+        }
+    }
+
+    /// Adds the subscribed topics that exist, if no member has a partition yet.
+    fn expect<'a>(&mut self, image: &Image, subscribed: impl Iterator<Item = &'a Arc<str>>) {
+        if self.topics.is_empty() {
+            let existing = subscribed.filter_map(|name| image.topic(name));
+            self.topics.extend(existing.map(|topic| (topic.name.clone(), HashSet::new())));
+            self.is_due = !self.topics.is_empty();
         }
     }
 
@@ -67,10 +81,15 @@ pub(super) async fn ask(broker: &Broker, image: &Image, group: &ListedGroup) -> 
             let described =
                 groups.submit(id, DescribeConsumerGroup(id.clone())).outcome().await.ok()?.ok()?;
             found.assign_ids(image, described.group.members.iter().flat_map(|it| it.current.assigned.keys()));
+            found.expect(
+                image,
+                described.group.members.iter().flat_map(|it| it.profile.details.topics.iter()),
+            );
         }
         GroupType::Share => {
             let described = groups.submit(id, DescribeShareGroup(id.clone())).outcome().await.ok()?.ok()?;
             found.assign_ids(image, described.members.iter().flat_map(|it| it.current.assigned.keys()));
+            found.expect(image, described.members.iter().flat_map(|it| it.profile.details.iter()));
         }
         GroupType::Streams => {
             let described = groups.submit(id, DescribeStreamsGroup(id.clone())).outcome().await.ok()?.ok()?;
@@ -80,7 +99,7 @@ pub(super) async fn ask(broker: &Broker, image: &Image, group: &ListedGroup) -> 
     if group.group_type == GroupType::Share {
         let topics = groups.submit(id, InitializedPartitions(id.clone())).outcome().await.ok()?;
         for topic in topics.into_values() {
-            found.0.entry(topic.name).or_default();
+            found.topics.entry(topic.name).or_default();
         }
     }
     Some(found)

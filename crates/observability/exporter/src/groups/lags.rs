@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_metrics::{Labels, Text};
 
-use super::{Group, Groups, Topic};
+use super::{Group, Groups, Lag, Topic};
 use crate::Detail;
 
 /// Maximum bytes of a line, without its group label and its topic's name.
@@ -82,11 +82,10 @@ impl Groups {
     }
 
     fn write_groups(&self, text: &mut Text, shown: &[Shown<'_>]) {
-        let mut lags = text.gauge("ottla_group_lag", "Records of all topics after the committed offsets");
+        let mut lags = text.gauge("ottla_group_lag", "Records of all topics that the group can still read");
         for group in &self.groups {
-            if let Some(lag) =
-                group.topics.iter().filter_map(|topic| self.lag(topic)).reduce(i64::saturating_add)
-            {
+            let known = group.topics.iter().filter_map(|topic| self.lag(topic, Lag::Waiting));
+            if let Some(lag) = known.reduce(i64::saturating_add) {
                 lags.sample(&group.labels(), lag);
             }
         }
@@ -109,15 +108,13 @@ impl Groups {
         let mut sums =
             text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up");
         for (labels, topic) in topics(shown, Detail::Topic) {
-            sums.sample(
-                &labels,
-                self.offsets(topic).map(|(_, offset, _)| offset).fold(0, i64::saturating_add),
-            );
+            let offsets = self.offsets(topic, Lag::Offsets).map(|(_, offset, _)| offset);
+            sums.sample(&labels, offsets.fold(0, i64::saturating_add));
         }
         let mut sums =
             text.gauge("kafka_consumergroup_lag_sum", "Records of a topic after the committed offsets");
         for (labels, topic) in topics(shown, Detail::Topic) {
-            if let Some(lag) = self.lag(topic) {
+            if let Some(lag) = self.lag(topic, Lag::Offsets) {
                 sums.sample(&labels, lag);
             }
         }
@@ -126,14 +123,14 @@ impl Groups {
     fn write_partitions(&self, text: &mut Text, shown: &[Shown<'_>]) {
         let mut offsets = text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition");
         for (labels, topic) in topics(shown, Detail::Partition) {
-            for (partition, offset, _) in self.offsets(topic) {
+            for (partition, offset, _) in self.offsets(topic, Lag::Offsets) {
                 offsets.sample(&labels.clone().with("partition", partition), offset);
             }
         }
         let mut lags =
             text.gauge("kafka_consumergroup_lag", "Records after the committed offset of a partition");
         for (labels, topic) in topics(shown, Detail::Partition) {
-            for (partition, _, lag) in self.offsets(topic) {
+            for (partition, _, lag) in self.offsets(topic, Lag::Offsets) {
                 if let Some(lag) = lag {
                     lags.sample(&labels.clone().with("partition", partition), lag);
                 }

@@ -11,7 +11,7 @@ use ottla_types::{OFFSETS_TOPIC, TopicPartition};
 use tokio::time::timeout;
 
 use super::{
-    Group, Groups, MANY_OFFSETS, TIMEOUT,
+    Group, Groups, Lag, MANY_OFFSETS, TIMEOUT,
     assignments::{self, Assignment},
     offset_count,
 };
@@ -41,6 +41,10 @@ impl Groups {
                 shown.is_opaque = assignments::is_opaque(&group.listed);
                 shown.lacks_assignment = assignment.is_none();
                 let assignment = assignment.unwrap_or_default();
+                // Only a heartbeat shows a group a new topic, and a share group is always stable.
+                if assignment.is_due && shown.state == "Stable" {
+                    shown.state = "Assigning".to_owned();
+                }
                 match room.checked_sub(place_count(group, &assignment, &image)) {
                     Some(rest) => {
                         room = rest;
@@ -60,7 +64,7 @@ impl Groups {
             // An end may be that of an earlier look, but a start is always new.
             let has_answered =
                 |index| self.starts.contains_key(&TopicPartition::new(topic.name.clone(), index));
-            self.offsets(topic).any(|(index, _, lag)| lag.is_none() || !has_answered(index))
+            self.offsets(topic, Lag::Waiting).any(|(index, _, lag)| lag.is_none() || !has_answered(index))
         };
         let found = self.groups.iter().filter(|group| group.topics.iter().any(is_unknown));
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
@@ -73,7 +77,7 @@ impl Groups {
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
             for group in self.groups.iter().filter(|group| group.listed.members > 0) {
                 for topic in &group.topics {
-                    for (partition, offset, lag) in self.offsets(topic) {
+                    for (partition, offset, lag) in self.offsets(topic, Lag::Waiting) {
                         motions.note(
                             (&group.listed.group_id, &topic.name, partition),
                             offset,
@@ -88,15 +92,16 @@ impl Groups {
 }
 
 fn place_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
-    let read = assignment.0.keys().filter_map(|name| image.topic(name)).map(|topic| topic.partitions.len());
-    let others = group.topics.iter().filter(|topic| !assignment.0.contains_key(&topic.name));
+    let read =
+        assignment.topics.keys().filter_map(|name| image.topic(name)).map(|topic| topic.partitions.len());
+    let others = group.topics.iter().filter(|topic| !assignment.topics.contains_key(&topic.name));
     read.chain(others.map(|topic| topic.offsets.len())).sum()
 }
 
 /// Joins the offsets and the assignment of a group. Omits partitions that do not exist.
 fn places(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(String, Vec<Place>)> {
     let mut topics: BTreeMap<&str, BTreeMap<i32, Place>> = BTreeMap::new();
-    for (topic, partitions) in &assignment.0 {
+    for (topic, partitions) in &assignment.topics {
         let places = topics.entry(topic).or_default();
         for partition in 0..image.topic(topic).map_or(0, |topic| topic.partition_count()) {
             let is_assigned = partitions.contains(&partition);

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use maud::{Markup, html};
-use ottla_balancer_core::{Goals, Limits, Load, Plan, Progress, plan};
+use ottla_balancer_core::{Goals, Limits, Load, Plan, Progress, plan, with_program};
 use ottla_balancer_manager::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_plan};
 use ottla_security_core::Principal;
 use ottla_types::{Millis, NodeId};
@@ -77,9 +77,10 @@ impl Operator for Onlooker {
 pub(crate) fn progress(request: &Request) -> Markup {
     let job = request.shared.job.lock();
     let Some(job) = job.as_ref() else { return html! {} };
+    let program = request.command("cluster", &[]);
     if let Some((tone, text)) = &job.end {
         // An error may name a topic that other users may not see.
-        return html! { @if job.owner == request.user { (html::alert(*tone, &html! { (text) })) } };
+        return html! { @if job.owner == request.user { (html::alert(*tone, &html! { (with_program(text, &program)) })) } };
     }
     let Progress { finished, moves_left, bytes_left, .. } = &job.progress;
     let (copied, took_ms) = job.copied;
@@ -98,7 +99,7 @@ pub(crate) fn progress(request: &Request) -> Markup {
                 "." @if job.stops { " Stopping." }
             }
             @if job.owner == request.user {
-                @if let Some(reason) = &job.pause { p { (html::badge(Tone::Warn, "paused")) " " (html::sentence(reason)) } }
+                @if let Some(reason) = &job.pause { p { (html::badge(Tone::Warn, "paused")) " " (with_program(html::sentence(reason), &program)) } }
                 div.actions { (html::action(request, "Stop the moves", "/brokers/stop-moves")) }
             }
         }
@@ -142,7 +143,7 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
         preview: html! {
             @if is_late { p #late role="status" { "The cluster is large, so " a href=(request.with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
             @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) }
-            @else { (preview(&planned)) }
+            @else { (preview(&planned, &request.command("cluster", &[]))) }
         },
         command: request
             .command("cluster", &[&job[..], &["--throttle", throttle, "--disk-limit", limit]].concat()),
@@ -181,10 +182,13 @@ async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option
     goals.failed_dirs = survey.cluster.with_offline_dirs();
     let planned = plan(&survey.cluster, goals);
     let obstacle = check_plan(&survey.cluster, &planned, goals).err();
-    Ok((planned, obstacle.map(|why| html::sentence(&why.to_string()))))
+    Ok((
+        planned,
+        obstacle.map(|why| with_program(html::sentence(&why.to_string()), &request.command("cluster", &[]))),
+    ))
 }
 
-fn preview(plan: &Plan) -> Markup {
+fn preview(plan: &Plan, program: &str) -> Markup {
     let columns: [fn(&Load) -> String; 3] =
         [|it| number(it.replicas), |it| number(it.leaders), |it| size(it.bytes)];
     let rows = html! {
@@ -197,7 +201,8 @@ fn preview(plan: &Plan) -> Markup {
             (html::alert(Tone::Bad, &html! { strong { "The plan gives up racks." } " " (racks) " To avoid this, first add a broker to the missing rack." }))
         }
         p { strong { @if plan.moves.is_empty() { "Nothing needs to move." } @else { "The plan has " (count(plan.moves.len(), "move")) ", and copies " (size(plan.bytes())) "." } } }
-        @for problem in &plan.problems { (html::alert(Tone::Warn, &html! { (problem) })) }
+        @for problem in &plan.problems { (html::alert(Tone::Warn, &html! { (with_program(problem, program)) })) }
+        @for id in &plan.without_rack { (html::alert(Tone::Warn, &html! { "Broker " (id) " has no broker.rack, so it counts as a further rack." })) }
         @for id in &plan.failed_dirs { (html::alert(Tone::Warn, &html! { "A log directory of broker " (id) " is offline. The plan gives it up." })) }
         (html::table("Plan", &["Broker", "#Replicas", "#Leaders", "#On disks"], &rows))
     }
