@@ -59,7 +59,12 @@ impl Background {
         self.with(|rests, now| rests.step_bytes(now))
     }
 
-    /// True if background work has delayed current traffic within the last second.
+    /// Reports that the page cache lacked bytes of a backlog.
+    pub(crate) fn read_from_disk(&self) {
+        self.with(Rests::read_from_disk);
+    }
+
+    /// True if backlogs have used the disk, and current traffic was delayed, within the last second.
     pub(crate) fn is_delaying(&self) -> bool {
         self.with(|rests, now| rests.is_delaying(now))
     }

@@ -23,8 +23,9 @@ const LOAD_STEP: u64 = 128 << 10;
 pub struct Backlog {
     /// Keep this value until the batches are sent.
     pub lease: Arc<Lease>,
-    /// Duration of the transfer, for [`Background::rest_after`](crate::Background::rest_after).
-    pub busy: Duration,
+    /// Duration of the transfer, for [`Background::rest_after`](crate::Background::rest_after). `None` if
+    /// the page cache had all bytes.
+    pub busy: Option<Duration>,
 }
 
 /// Bytes that a read may send.
@@ -33,6 +34,13 @@ pub(crate) struct Loaded {
     pub(crate) view: View,
     /// `None` if the bytes are recent.
     pub(crate) backlog: Option<Backlog>,
+}
+
+/// Returns the bytes that disks have read for this thread, with the kernel's read-ahead. `None` if the kernel
+/// does not tell. A test of the pages would not do, because it starts to read the missing ones.
+fn bytes_from_disk() -> Option<u64> {
+    let counters = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+    counters.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
 }
 
 impl LogReader {
@@ -60,12 +68,21 @@ impl LogReader {
         let len = usize::try_from(wanted.end - start).unwrap_or(usize::MAX);
         let Some(lease) = shared.read_ahead.lease(len, most, must_advance, now) else { return Ok(None) };
         let granted = self.whole_blocks(view, start..start + lease.bytes() as u64, bound)?;
+        let read_before = bytes_from_disk();
         let transfer = shared.background.begin();
         if shared.read_ahead.is_scarce(now) {
             self.load_exactly(view, &granted);
         }
         let view = verify(granted)?;
-        Ok(Some(Loaded { view, backlog: Some(Backlog { lease: Arc::new(lease), busy: transfer.end() }) }))
+        let busy = transfer.end();
+        let used_disk = read_before.is_none() || read_before != bytes_from_disk();
+        if used_disk {
+            shared.background.read_from_disk();
+        }
+        Ok(Some(Loaded {
+            view,
+            backlog: Some(Backlog { lease: Arc::new(lease), busy: used_disk.then_some(busy) }),
+        }))
     }
 
     /// Cuts off a last block that the range has only in part, because the read would not send it. The first

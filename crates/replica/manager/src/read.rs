@@ -173,7 +173,7 @@ impl Replica {
         }
         // A follower that catches up makes records safer, and its response has current records, too.
         let yields = !matches!(request.reader, ReadAs::Follower(_));
-        let busy = if yields { slice.backlog.as_ref().map(|backlog| backlog.busy) } else { None };
+        let busy = if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
         let lease =
             slice.backlog.map(|backlog| Part::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
         Fetched {

@@ -34,6 +34,8 @@ pub(super) struct Rests {
     usual_sync: Option<Duration>,
     last_sync: Option<Duration>,
     last_delay: Option<Duration>,
+    /// Time at which a backlog last missed the page cache.
+    last_disk_read: Option<Duration>,
     owed: Duration,
     /// Time at which the planned rests end.
     resume: Duration,
@@ -89,9 +91,14 @@ impl Rests {
         }
     }
 
-    /// True if background work has delayed current traffic lately.
+    /// Notes that a backlog has missed the page cache.
+    pub(super) fn read_from_disk(&mut self, now: Duration) {
+        self.last_disk_read = Some(now);
+    }
+
+    /// True if backlogs have used the disk lately, and background work has delayed current traffic.
     pub(super) fn is_delaying(&self, now: Duration) -> bool {
-        is_lately(self.last_delay, now)
+        is_lately(self.last_delay, now) && is_lately(self.last_disk_read, now)
     }
 
     /// Returns the size in bytes of a transfer that takes about as long as a sync. `None` if no client has
@@ -174,11 +181,13 @@ mod tests {
         let mut rests = with_syncs_of(ms(4));
         let mut now = ms(2000);
         now += ms(10) + transfer(&mut rests, now, ms(60_000));
+        rests.read_from_disk(now);
         assert!(rests.is_delaying(now));
         for _ in 0..100 {
             now += ms(10) + transfer(&mut rests, now, ms(4));
         }
         assert_eq!(rests.total(), MAX_REST);
+        rests.read_from_disk(now);
         assert!(!rests.is_delaying(now));
     }
 
