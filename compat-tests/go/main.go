@@ -2,6 +2,7 @@
 //
 // With `transactional.id` and `output`, it copies the records in transactions, and aborts every second one.
 // With `share.acknowledgement.mode`, it is the share consumer of share.go.
+// With `application`, it runs the applications of ordinary.go.
 package main
 
 import (
@@ -23,6 +24,10 @@ func main() {
 	}
 	if config["share.acknowledgement.mode"] != "" {
 		share(topic, config)
+		return
+	}
+	if config["application"] != "" {
+		ordinary(topic, config)
 		return
 	}
 	commands := bufio.NewScanner(os.Stdin)

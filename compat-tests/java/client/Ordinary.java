@@ -1,0 +1,115 @@
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.IntStream;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.errors.TimeoutException;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+/** Applications with default settings. harness/clients/ordinary.py describes their arguments and their output. */
+public final class Ordinary {
+    private static final int PARTITIONS = 3;
+
+    private final String topic;
+    private final String bootstrap;
+    private volatile boolean isEnding;
+
+    private Ordinary(String topic, String bootstrap) {
+        this.topic = topic;
+        this.bootstrap = bootstrap;
+    }
+
+    public static void main(String[] args) throws Exception {
+        var config = Check.properties(Arrays.copyOfRange(args, 1, args.length));
+        var program = new Ordinary(args[0], config.getProperty("bootstrap.servers"));
+        new Thread(() -> program.produce("java-producer")).start();
+        new Thread(() -> program.transact("java-transactions")).start();
+        new Thread(() -> program.consume("java-consumer")).start();
+        System.in.readAllBytes();
+        program.isEnding = true;
+    }
+
+    private void produce(String name) {
+        try (var producer = producer(Map.of("bootstrap.servers", bootstrap))) {
+            while (runsAfter(250))
+                for (var record : records(name))
+                    succeeds(name, () -> producer.send(record, (place, error) -> {
+                        if (error == null)
+                            System.out.println("acked " + record.value());
+                        else
+                            report(name, error);
+                    }));
+        }
+    }
+
+    private void transact(String name) {
+        try (var producer = producer(Map.of("bootstrap.servers", bootstrap, "transactional.id", name))) {
+            succeeds(name, producer::initTransactions);
+            while (runsAfter(1000)) {
+                var records = records(name);
+                Runnable begin = () -> {
+                    producer.beginTransaction();
+                    records.forEach(producer::send);
+                };
+                if (succeeds(name, begin) && succeeds(name, producer::commitTransaction))
+                    records.forEach(record -> System.out.println("acked " + record.value()));
+                else
+                    succeeds(name, producer::abortTransaction);
+            }
+        }
+    }
+
+    private void consume(String name) {
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", name, "auto.offset.reset", "earliest");
+        try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(List.of(topic));
+            Runnable poll = () -> consumer.poll(Duration.ofMillis(200)).forEach(record -> System.out.println("read " + record.value()));
+            while (!isEnding)
+                if (!succeeds(name, poll))
+                    runsAfter(1000);
+        }
+    }
+
+    private static KafkaProducer<String, String> producer(Map<String, Object> config) {
+        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+    }
+
+    private List<ProducerRecord<String, String>> records(String name) {
+        return IntStream.range(0, PARTITIONS)
+            .mapToObj(index -> new ProducerRecord<String, String>(topic, index, null, name + " " + index + " " + System.currentTimeMillis()))
+            .toList();
+    }
+
+    /** Sleeps, and returns true unless the program is to end. */
+    private boolean runsAfter(long ms) {
+        try {
+            Thread.sleep(ms);
+        } catch (InterruptedException e) {
+            return false;
+        }
+        return !isEnding;
+    }
+
+    /** Repeats a call after a timeout, as the transactional producer demands. True if the call has succeeded. */
+    private boolean succeeds(String name, Runnable call) {
+        while (true) {
+            try {
+                call.run();
+                return true;
+            } catch (KafkaException | IllegalStateException e) {
+                report(name, e);
+                if (!(e instanceof TimeoutException) || !runsAfter(100))
+                    return false;
+            }
+        }
+    }
+
+    private static void report(String name, Exception error) {
+        System.out.println("error " + name + " " + error.toString().replace('\n', ' '));
+    }
+}
