@@ -41,6 +41,15 @@ pub(crate) fn is_repairable(world: &World, tp: TopicPartitionId, log: &Log, last
     log.damage[&last].is_writable && copies.all(|copy| Some(&copy.stored) == own)
 }
 
+/// True if `node` is being added, and lacks the latest metadata. Its log may then be from an earlier
+/// assignment, and is deleted when the broker learns that this assignment has ended.
+fn may_miss_its_removal(world: &World, node: NodeId, tp: TopicPartitionId, partition: &Partition) -> bool {
+    let broker = world.nodes[&node].broker.as_ref();
+    let known = broker.and_then(|it| it.image.partition_by_id(tp.topic, tp.partition));
+    partition.newcomers().any(|it| it == node)
+        && known.is_none_or(|it| it.partition_epoch != partition.partition_epoch)
+}
+
 /// Damages a committed batch, if another replica has a healthy and synced copy.
 fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &Partition) -> Option<()> {
     let log = world.nodes.get(&victim)?.disk.logs.get(&tp)?;
@@ -57,7 +66,8 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     }
     let counts_absent = world.variant.rots_beside_absent;
     let holders = if counts_absent { &partition.replicas } else { &partition.isr };
-    let mut others = holders.iter().filter(|node| **node != victim && world.nodes.contains_key(node));
+    let others = holders.iter().filter(|node| **node != victim && world.nodes.contains_key(node));
+    let mut others = others.filter(|node| !may_miss_its_removal(world, **node, tp, partition));
     others.find(|node| {
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
             // A replica that is about to start over does not count. Neither does a log that a start may cut:
