@@ -106,6 +106,18 @@ def test_keeps_the_leader_when_new_connections_are_slow(new_cluster):
 
 @hosts
 @pytest.mark.long
+@pytest.mark.timeout(300)
+def test_replicates_when_connections_outlast_a_session(new_cluster):
+    """With so few replicas, no other leader could help. The follower's second attempt may take 20 s."""
+    cluster = new_cluster("1+2", hosts="ipv4", overrides={"min.insync.replicas": "2"})
+    sidecar = Sidecar(cluster.network, 2, (cluster.nodes[2].port, 12))
+    writes.create(cluster.start(), "t", [[2, 3]])
+    until("a write", lambda: writes.working_leader(cluster, "t", 0))
+    sidecar.stop()
+
+
+@hosts
+@pytest.mark.long
 def test_elects_no_unreachable_broker_when_it_restarts(new_cluster):
     cluster = start(new_cluster, QUICK | {"leader.imbalance.check.interval.seconds": "1"})
     victim = cluster.nodes[2]

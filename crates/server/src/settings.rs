@@ -187,7 +187,7 @@ mod tests {
         let growing = config(&[setup, most]);
         assert_eq!(waits(peers(&config(&[]))).await, [2, 4, 8]);
         assert_eq!(waits(peers(&config(&["request.timeout.ms=1000"]))).await, [1, 1, 1]);
-        assert_eq!(waits(peers(&config(&[setup]))).await, [3, 6, 10]);
+        assert_eq!(waits(peers(&config(&[setup]))).await, [3, 6, 12]);
         assert_eq!(waits(peers(&growing)).await, [3, 6, 7]);
         assert_eq!(waits(fetchers(&growing, peers(&growing))).await, [3, 6, 7]);
     }

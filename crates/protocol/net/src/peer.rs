@@ -73,7 +73,7 @@ pub struct PeerOptions {
     pub request_timeout: Duration,
     /// Timeout for connecting and agreeing on versions.
     pub setup_timeout: Duration,
-    /// That timeout doubles after every failure, up to this time. `None` means 10 s.
+    /// That timeout doubles after every failure, up to this time. `None` means 30 s.
     pub setup_timeout_max: Option<Duration>,
     /// Maximum time without any packet from the peer. After this time, the connection counts as lost.
     pub network_timeout: Duration,

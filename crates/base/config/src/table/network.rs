@@ -71,7 +71,7 @@ keys! { NETWORK: Broker;
     done "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly;
         "Security protocol of connections between brokers, if inter.broker.listener.name is not set."
     done "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
-        "The time to set up a connection doubles after each failure, up to this value. If the key is not set, Ottla uses 10 seconds."
+        "The time to set up a connection doubles after each failure, up to this value."
     done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
         "Time limit to set up a connection for requests to other nodes, except fetches and raft. If the key is not set, Ottla uses 2 seconds. The handshake of TCP alone gets 4 seconds at most."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;

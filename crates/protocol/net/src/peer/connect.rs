@@ -15,8 +15,8 @@ use tokio::{
 
 use super::{Inner, Peer, PeerError, link::Link, lost_name, setup::Setup};
 
-/// Maximum of the growing time limit for a setup, unless the options have another one.
-const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// Maximum of the growing time limit for a setup, unless the options have another one. Kafka has the same.
+const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// Maximum random change of a backoff, in percent. Kafka has the same.
 const JITTER_PERCENT: u8 = 20;
 
