@@ -25,8 +25,8 @@ pub(crate) struct Reach {
     /// The leaders that an in-sync follower cannot reach, as of this metadata offset. One report can name
     /// hundreds of brokers, and their heartbeats must not each scan all partitions.
     cut_leaders: Option<(Offset, BTreeSet<NodeId>)>,
-    /// The brokers that have handed over, each with the time until which it stays out of in-sync sets, and the
-    /// offset of the last record of the hand-over.
+    /// The brokers that have handed over, each with the time until which it stays out of in-sync sets, and
+    /// the offset of the last record of the hand-over.
     deposed: BTreeMap<NodeId, (Millis, Offset)>,
 }
 

@@ -4,8 +4,8 @@
 //! closed the controller's idle connection in order, and its port refuses a new one. A firewall can cause the
 //! first and the last sign, but it resets connections. Without all signs, the broker's session decides.
 //!
-//! A proxy that restarts causes all three signs for a broker that still runs. So the sessions alone decide once
-//! a node has connected through a proxy, and for Kafka's brokers, which do not tell that.
+//! A proxy that restarts causes all three signs for a broker that still runs. So the sessions alone decide
+//! once a node has connected through a proxy, and for Kafka's brokers, which do not tell that.
 //!
 //! A new active controller checks all brokers, because some may have died together with its predecessor.
 

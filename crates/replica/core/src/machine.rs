@@ -120,8 +120,10 @@ impl Partition {
         }
         let placed = BatchInfo { base_offset: self.log_end, ..*batch };
         let verdict = self.producers.get().check(&placed, origin).or_else(|refusal| {
-            let earlier = leader.inherited.get().find_behind(batch, refusal);
-            earlier.filter(|_| !leader.has_truncated).ok_or(refusal)
+            if leader.has_truncated {
+                return Err(refusal);
+            }
+            leader.inherited.get().find_behind(batch, refusal).ok_or(refusal)
         });
         Ok(match verdict? {
             Verdict::Append if batch.transactional && !batch.control && !self.is_in_transaction(batch) => {

@@ -230,7 +230,7 @@ impl ProducerTable {
         let ProducerRefusal::Gap { sequence, last, .. } = refusal else { return None };
         // Sequences wrap, so a batch after a real gap can have the numbers of a very old one.
         let is_behind = last.wrapping_sub(sequence) & Sequence::MAX < Sequence::MAX / 2;
-        self.get(batch.producer_id)?.find(batch).filter(|_| is_behind)
+        if is_behind { self.get(batch.producer_id)?.find(batch) } else { None }
     }
 
     /// Sets the state of one producer, without regard to its transactions.

@@ -159,8 +159,8 @@ impl Standing {
         self.is_renewed(now) && offset >= self.needed_offset
     }
 
-    /// Returns the metadata offset of this broker's last hand-over, or -1. With an older image, the broker does
-    /// not know which partitions it still leads.
+    /// Returns the metadata offset of this broker's last hand-over, or -1. With an older image, the broker
+    /// does not know which partitions it still leads.
     pub fn hand_over_offset(&self) -> Offset {
         self.hand_over_offset
     }

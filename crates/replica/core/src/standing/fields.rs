@@ -24,8 +24,8 @@ pub struct ReachReport {
     pub unreachable: BTreeSet<NodeId>,
     /// True if only `replica.lag.time.max.ms` may remove this broker's followers from in-sync sets.
     pub keeps_followers: bool,
-    /// The topics with records that this broker has acknowledged with `acks=1` or taken with `acks=0`, and that
-    /// an in-sync follower lacks. A hand-over could lose them. Without a list, the broker hands nothing over.
+    /// The topics with records that were written with `acks=1` or `acks=0`, and that an in-sync follower
+    /// lacks. A hand-over could lose them. Without a list, the broker hands nothing over.
     pub unreplicated: Option<BTreeSet<TopicId>>,
 }
 
@@ -62,7 +62,7 @@ pub struct SessionGrant {
     pub timeout_ms: i32,
     /// Offset of the controller's last metadata record.
     pub metadata_offset: Offset,
-    /// True if an in-sync follower cannot reach the broker. Its next report then lists the unreplicated topics.
+    /// True if an in-sync follower cannot reach the broker. Its next report lists the unreplicated topics.
     pub is_unreachable: bool,
     /// Offset of the metadata record with which the broker has just handed partitions over, or -1.
     pub hand_over_offset: Offset,
