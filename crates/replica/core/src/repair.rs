@@ -165,9 +165,7 @@ impl Repair {
         match self.stage {
             Stage::Copying(at) if now < at => Step::Wait(at),
             // Only once, because two damaged replicas would hand leadership back and forth.
-            Stage::Found | Stage::Copying(_)
-                if !self.has_resigned && facts.leader == facts.node && facts.can_spare() =>
-            {
+            Stage::Found | Stage::Copying(_) if !self.has_resigned && self.should_resign(facts) => {
                 self.withdraws = true;
                 self.has_resigned = true;
                 self.stage = Stage::Resigning(now.plus(CONTROLLER_MS));
@@ -228,6 +226,13 @@ impl Repair {
                 Step::Done
             }
         }
+    }
+
+    /// True if this replica leads, and another one should. After a failed attempt, that is worth a pause of
+    /// the writes, because the damage blocks consumers and the followers that a refill needs.
+    fn should_resign(&self, facts: &Facts<'_>) -> bool {
+        let has_successor = facts.others().next().is_some();
+        facts.leader == facts.node && (facts.can_spare() || (self.has_failed() && has_successor))
     }
 
     /// Gives each new leader the whole time to hand over. If a damaged replica returned earlier, it could be
@@ -331,6 +336,22 @@ mod tests {
         let needed = Facts { isr: &[1, 2], ..LEADS };
         repair.next(NOW, &needed);
         assert_eq!((repair.next(NOW, &needed), repair.withdraws()), (Step::Copy, false));
+    }
+
+    #[test]
+    fn needed_leader_resigns_once_when_its_repair_has_failed() {
+        let needed = Facts { isr: &[1, 2], ..LEADS };
+        let withdrawn = Facts { isr: &[2], ..WITHDRAWN };
+        let later = Millis(1000);
+        let mut repair = Repair::default();
+        repair.next(NOW, &needed);
+        repair.copied(NOW, Copied::NoCopy);
+        repair.next(later, &needed);
+        assert_eq!((repair.next(later, &withdrawn), repair.withdraws()), (Step::Copy, true));
+        repair.copied(later, Copied::OtherBytes);
+        repair.next(later, &withdrawn);
+        assert!(!repair.withdraws(), "writes need this replica as a follower");
+        assert_eq!((repair.next(Millis(60_000), &needed), repair.withdraws()), (Step::Copy, false));
     }
 
     #[test]
