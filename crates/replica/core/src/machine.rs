@@ -44,7 +44,7 @@ pub struct Partition {
     epochs: LeaderEpochs,
     producers: OnDemand<ProducerTable>,
     verifications: OnDemand<Verifications>,
-    /// True from a crash of the broker until the replica has caught up or leads.
+    /// True from a crash of the broker, or an unclean election, until the replica has caught up or leads.
     unclean: bool,
     /// True if the replica has caught up or led since it was opened.
     is_proven: bool,
@@ -224,7 +224,7 @@ impl Partition {
     /// Handles an event that has no method of its own.
     pub fn on(&mut self, now: Millis, event: Event, out: &mut Effects) {
         match event {
-            Event::Hold { leader_epoch } => self.hold(leader_epoch, out),
+            Event::Hold { leader_epoch, recovering } => self.hold(leader_epoch, recovering, out),
             Event::BehindRemote(head) => self.behind_remote(head, out),
             Event::Refilled { log_start } => self.refilled(log_start, out),
             Event::Lead(term) => self.lead(now, term, out),

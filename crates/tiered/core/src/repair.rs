@@ -11,7 +11,7 @@ use ottla_replica_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
 pub use self::{
-    held::{Survey, plan, resumed_head},
+    held::{Survey, drop_late_copies, plan, resumed_head},
     schedule::{Basis, Schedule},
 };
 use crate::{

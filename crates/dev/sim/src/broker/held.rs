@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_replica_core::{Brokers, Effects, Event, HeldLog, LeaderTerm, RemoteHead};
 use ottla_state_machine::Marker;
 use ottla_tiered_core::{
-    repair::{Step, plan, resumed_head},
+    repair::{Step, drop_late_copies, plan, resumed_head},
     scan::Chain,
 };
 use ottla_types::TopicPartitionId;
@@ -33,6 +33,7 @@ impl Broker {
         let mut whole: Vec<_> = segments.finished().map(Arc::unwrap_or_clone).collect();
         Chain::sort(&mut whole);
         let held = HeldLog::of(&replica.partition);
+        drop_late_copies(&held, epoch, &mut whole);
         let own = &held.lineage;
         match plan(&held, epoch, &whole, segments.deleted_end()) {
             Step::Lead => {}

@@ -159,7 +159,8 @@ impl Broker {
             replica.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch });
         } else if leader == env.node || usurps {
             let doubt = replica.partition.hold_for(&term, is_tiered, false);
-            replica.on(env, log, doubt.map_or(Event::Lead(term), |_| Event::Hold { leader_epoch }));
+            let hold = Event::Hold { leader_epoch, recovering: term.recovering };
+            replica.on(env, log, if doubt.is_some() { hold } else { Event::Lead(term) });
         } else {
             replica.on(env, log, Event::Follow { leader, leader_epoch });
             if known_epoch != leader_epoch && env.has(PlantedFault::TruncateToHighWatermark) {

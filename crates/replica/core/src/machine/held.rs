@@ -24,6 +24,8 @@ pub struct HeldLog {
     pub lineage: Lineage,
     /// See [`Partition::is_incomplete`].
     pub is_incomplete: bool,
+    /// True if the replica has followed the last leader, and was elected cleanly. It then lacks only markers.
+    pub is_current: bool,
     /// The former local start, if the first local files are lost.
     pub lost_start: Option<Offset>,
 }
@@ -34,6 +36,7 @@ impl HeldLog {
         Self {
             lineage: partition.lineage(),
             is_incomplete: partition.is_incomplete(),
+            is_current: partition.is_proven && !partition.unclean && partition.loss.is_none(),
             lost_start: partition.lost_start(),
         }
     }
@@ -111,7 +114,8 @@ impl Partition {
         self.producers().to_abort().next().is_some()
     }
 
-    pub(super) fn hold(&mut self, leader_epoch: LeaderEpoch, out: &mut Effects) {
+    pub(super) fn hold(&mut self, leader_epoch: LeaderEpoch, recovering: bool, out: &mut Effects) {
+        self.unclean |= recovering;
         out.resigned = self.leader().is_some();
         out.moved = true;
         self.state = State::Follower { leader: self.node, leader_epoch };
@@ -177,6 +181,16 @@ mod tests {
     }
 
     #[test]
+    fn is_current_only_when_its_election_is_clean() {
+        for recovering in [false, true] {
+            let mut follower = opened(&[(2, 0)], 9);
+            on(&mut follower, Event::LeaderProgress { high_watermark: 9, log_start: 0 });
+            on(&mut follower, Event::Hold { leader_epoch: 3, recovering });
+            assert_eq!(HeldLog::of(&follower).is_current, !recovering);
+        }
+    }
+
+    #[test]
     fn holds_an_added_partition_when_the_bucket_may_have_it() {
         let held = [true, false].map(|has_remote| opened(&[], 0).hold_for(&term(0), has_remote, true));
         assert_eq!(held, [Some(Doubt::Unchecked), None]);
@@ -198,14 +212,14 @@ mod tests {
         let epochs = LeaderEpochs::new([(2, 0)]);
         let partition = Partition::new(1, Rules::default(), (10, 20), 20, epochs, Default::default());
         let mut partition = partition.after_restart(true, Some(Loss::Start { former_start: 3 }));
-        on(&mut partition, Event::Hold { leader_epoch: 4 });
+        on(&mut partition, Event::Hold { leader_epoch: 4, recovering: false });
         assert_eq!(partition.lineage().log_start, 3);
     }
 
     #[test]
     fn stays_held_when_the_metadata_changes() {
         let mut partition = opened(&[], 0);
-        on(&mut partition, Event::Hold { leader_epoch: 0 });
+        on(&mut partition, Event::Hold { leader_epoch: 0, recovering: false });
         assert_eq!(partition.doubt(&term(0)), Some(Doubt::Unchecked));
         assert_eq!((partition.leads(), partition.follows()), (None, None));
     }
@@ -213,7 +227,7 @@ mod tests {
     #[test]
     fn refuses_consumers_when_held() {
         let mut partition = opened(&[], 0);
-        on(&mut partition, Event::Hold { leader_epoch: 4 });
+        on(&mut partition, Event::Hold { leader_epoch: 4, recovering: false });
         let position =
             FetchPosition { from: 50, current_leader_epoch: 4, last_fetched_epoch: -1, leader_only: false };
         let checked = View::of(&partition).check_fetch(&position, || None);
@@ -225,7 +239,7 @@ mod tests {
         let head = RemoteHead { local_start: 50, epochs: LeaderEpochs::new([(2, 0)]), ..Default::default() };
         let behind = Event::BehindRemote(Box::new(head));
         let mut partition = opened(&[], 0);
-        on(&mut partition, Event::Hold { leader_epoch: 4 });
+        on(&mut partition, Event::Hold { leader_epoch: 4, recovering: false });
         assert!(on(&mut partition, behind.clone()).start_from.is_some());
         on(&mut partition, Event::Lead(term(4)));
         assert_eq!(on(&mut partition, behind), Effects::default());

@@ -43,6 +43,8 @@ pub enum Event {
     Hold {
         /// Epoch in which it will lead.
         leader_epoch: LeaderEpoch,
+        /// True if the election was unclean.
+        recovering: bool,
     },
     /// This held replica is behind the bucket. It gives up its local log, and continues after the head.
     BehindRemote(Box<RemoteHead>),

@@ -26,7 +26,7 @@ impl Hosting {
         };
         let held = Held { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, doubt };
         if !held.lasts() {
-            replica.on(Event::Hold { leader_epoch: term.leader_epoch });
+            replica.on(Event::Hold { leader_epoch: term.leader_epoch, recovering: term.recovering });
             self.changes.held.push(held);
         }
     }

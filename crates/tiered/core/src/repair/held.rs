@@ -5,7 +5,7 @@ use std::{collections::HashSet, ops::Range, sync::Arc};
 use ottla_replica_core::{HeldLog, Lineage, RemoteHead};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use super::{Step, gap_with_local_records, next_step, segment_before};
+use super::{Step, gap_with_local_records, next_step, position, segment_before};
 use crate::{
     RemoteSegment, SegmentId, SegmentState, Segments,
     scan::{Chain, Scan, SegmentObjects},
@@ -49,6 +49,16 @@ impl Survey {
     /// Returns the end of the deleted segments, also of those that only the bucket knows.
     pub fn deleted_end(&self, known: &Segments) -> Offset {
         self.scan.marked.iter().map(|segment| segment.offsets.end).fold(known.deleted_end(), Offset::max)
+    }
+}
+
+/// Removes the segments that a replica, elected in `epoch`, must not continue after.
+///
+/// A leader can finish an upload just after an unclean election has replaced it. If a later, clean leader
+/// continued after that segment, it would commit records that the other in-sync replicas lack.
+pub fn drop_late_copies(held: &HeldLog, epoch: LeaderEpoch, whole: &mut Vec<RemoteSegment>) {
+    if held.is_current {
+        whole.retain(|segment| segment.offsets.end <= held.lineage.log_end || position(segment).0 >= epoch);
     }
 }
 

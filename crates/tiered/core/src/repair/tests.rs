@@ -152,8 +152,20 @@ fn scrubs_again_when_catalog_is_reset_during_a_scrub() {
 }
 
 #[test]
+fn ignores_a_late_copy_only_after_a_clean_election() {
+    let copies = [segment(0..10, 1), segment(10..14, 1)];
+    for (is_current, last) in [(true, &copies[0]), (false, &copies[1])] {
+        let lineage = log(&[(1, 0)], 10..10);
+        let held = HeldLog { lineage, is_incomplete: true, is_current, lost_start: None };
+        let mut whole = copies.to_vec();
+        drop_late_copies(&held, 4, &mut whole);
+        assert_eq!(plan(&held, 4, &whole, 0), Step::ContinueAfter(last));
+    }
+}
+
+#[test]
 fn skips_deleted_offsets_only_when_the_log_is_empty() {
-    let held = |lineage| HeldLog { lineage, is_incomplete: false, lost_start: None };
+    let held = |lineage| HeldLog { lineage, is_incomplete: false, is_current: false, lost_start: None };
     assert_eq!(plan(&held(log(&[], 0..0)), 9, &[], 20), Step::StartAt(20));
     assert_eq!(plan(&held(log(&[], 0..0)), 9, &[], 0), Step::Lead);
     assert_eq!(plan(&held(log(&[(1, 0)], 0..5)), 9, &[], 20), Step::Lead);

@@ -10,7 +10,7 @@ use ottla_replica_core::{Lineage, NO_BROKER_EPOCH, RemoteHead, recovery::USED_EP
 use ottla_replica_manager::{ControllerLink as _, Held, filler};
 use ottla_tiered_core::{
     RemoteSegment, Segments,
-    repair::{Step, is_behind, plan, resumed_head},
+    repair::{Step, drop_late_copies, is_behind, plan, resumed_head},
     scan::Chain,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
@@ -40,8 +40,9 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
         // The objects may have expired, or this broker may see the wrong store.
         shared.owner.confirm().await?;
     }
-    let whole =
+    let mut whole =
         survey.whole(&known, held.active_base()).map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
+    drop_late_copies(&state, held.leader_epoch, &mut whole);
     let deleted_end = survey.deleted_end(&known);
     let head = match plan(&state, held.leader_epoch, &whole, deleted_end) {
         Step::SkipEpochs(used) => return skip_epochs(shared, held, used).await.map(|()| false),
