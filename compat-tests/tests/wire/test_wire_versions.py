@@ -176,7 +176,7 @@ def test_advertises_the_same_versions_as_kafka(connection):
     assert table == KAFKA
 
 
-@pytest.mark.parametrize("key, version", [(METADATA, 14), (METADATA, -1), (1, 3), (1, 19), (8, 1), (19, 1), (22, 99)])
+@pytest.mark.parametrize("key, version", [(METADATA, 14), (METADATA, -1), (1, 3), (1, 19), (8, 1), (20, 0), (22, 99)])
 def test_any_other_unsupported_version_closes_the_connection(broker, connection, key, version):
     connection.write(request_frame(key, version, 1, b"\0" * 32))
     assert connection.closed()
