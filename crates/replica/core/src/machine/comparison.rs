@@ -57,7 +57,10 @@ impl Partition {
         } else {
             ours.end_offset.min(leaders.end_offset)
         };
-        if agreed < self.position().log_start {
+        let log_start = self.position().log_start;
+        // Without a common record, the logs may also differ before the log start.
+        let loses_all = agreed == log_start && (1..self.high_watermark).contains(&agreed);
+        if agreed < log_start || loses_all {
             // An unclean leader still has records that this replica has deleted. It must fetch them again.
             out.start_over_at = Some(0);
         } else {
