@@ -120,7 +120,8 @@ def producing(broker: Broker) -> Iterator[None]:
                 assert raw.produce_v8(connection, "current", batch)[0] == 0
 
         connection.ask(*requests.create_topic(7, "current", [[1]]))
-        for _ in range(10):
+        # The broker averages the syncs, and the first ones of a new log can be much slower than the rest.
+        for _ in range(60):
             until("a write", lambda: raw.produce_v8(connection, "current", batch)[0] == 0)
         producer = pool.submit(produce)
         try:
@@ -233,20 +234,26 @@ def test_reads_a_backlog_once_when_the_container_is_small(new_node, memory_limit
 def test_delays_a_backlog_only_when_producers_wait(new_node):
     broker, disk = new_node()
     broker.start()
-    written = fill(broker, 2, 40, 100_000)
+    partitions = 10
+    written = fill(broker, partitions, 40, 100_000) // partitions
     make_cold(broker, disk)
     disk.limit(**NARROW)
-    total = read_all(broker, range(1))
+    assert read_all(broker, range(1)) == written
     assert metric(broker, RESTED) == 0
-    with producing(broker), Connection(broker) as connection:
-        consumer = Consumer(connection, range(1, 2))
+
+    def rests(consumer: Consumer) -> bool:
+        total = 0
         while total < written:
             rested = metric(broker, RESTED)
             began = time.monotonic()
             total += consumer.poll()
             # A busy machine can only lengthen the response.
             assert time.monotonic() - began >= metric(broker, RESTED) - rested
-    assert metric(broker, RESTED) > 0
+        return metric(broker, RESTED) > 0
+
+    # A partition takes 0.4 seconds. If the machine stalls the producer for as long, no sync is delayed.
+    with producing(broker), Connection(broker) as connection:
+        assert any(rests(Consumer(connection, range(index, index + 1))) for index in range(1, partitions))
 
 
 @pytest.mark.only("ottla", reason="Kafka's cleaner does not yield")
