@@ -24,12 +24,17 @@ class Provider:
     def __init__(self, directory: Path):
         self.directory = Path(directory)
         self.keys: list[dict] = []
+        #: While this is true, requests for the keys fail.
+        self.is_down = False
         self.add_key("one")
         provider = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
-                self.answer(200, {"keys": provider.keys})
+                if provider.is_down:
+                    self.answer(503, {})
+                else:
+                    self.answer(200, {"keys": provider.keys})
 
             def do_POST(self):
                 self.rfile.read(int(self.headers["Content-Length"]))

@@ -2,15 +2,21 @@
 
 import json
 
+import pytest
+
 from harness import settings
 from harness.checks.transcript import LOG_DIRS, TOPICS
 from harness.clients.rdkafka import produce, read_all
 from harness.nodes import view
-from harness.nodes.log_dirs import second_dir, start_with_two_dirs, take_away
+from harness.nodes.log_dirs import move, second_dir, start_with_two_dirs, take_away
 from harness.nodes.placement import make_topic_at
 from harness.waiting import until
+from harness.wire import requests
+from harness.wire.connection import Connection
+from harness.wire.raw import build_batch
 
 TOPIC, PARTITIONS, ROUND = "spread", 8, 40
+KAFKA_STORAGE_ERROR = 56
 
 
 def described(cluster, tools, broker: int) -> dict[str, tuple[bool, set[int]]]:
@@ -123,3 +129,19 @@ def test_failed_log_dir_takes_only_its_replicas_offline(new_cluster, tools):
         lambda: described(cluster, tools, 2) == {first: (False, stays), second: (False, goes)},
     )
     assert read(cluster) == list(range(4 * ROUND))
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka responds after `max_wait_ms`")
+def test_ends_waiting_fetch_when_its_log_dir_fails(new_cluster):
+    cluster = new_cluster("1")
+    start_with_two_dirs(cluster)
+    node = cluster.nodes[1]
+    make_topic_at(cluster, TOPIC, {0: [1], 1: [1]})
+    move(node, TOPIC, [0, 1], second_dir(node))
+    with Connection(node) as waiting:
+        # The record in the other partition shows that the broker has read the fetch.
+        waiting.send(requests.fetch(11, TOPIC, MaxWaitMs=3_600_000), requests.produce(8, TOPIC, build_batch([b"v"]), 1))
+        until("the record", lambda: read_all(node.bootstrap, TOPIC))
+        take_away(second_dir(node))
+        assert requests.only_partition(waiting.response(), TOPIC)["ErrorCode"] == KAFKA_STORAGE_ERROR

@@ -1,5 +1,9 @@
 """A follower with a backlog needs few round trips, unless the operator limits its requests."""
 
+import re
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from harness.checks import metrics
@@ -67,3 +71,23 @@ def test_copies_many_backlogs_byte_for_byte(new_cluster, leader):
     for replicas in collect(cluster, TOPIC, partitions).values():
         source, target = replicas.values()
         assert source == target
+
+
+@pytest.mark.long
+@pytest.mark.root("each node has its own network namespace")
+@pytest.mark.only("ottla", reason="Kafka's send buffer has a fixed size")
+@pytest.mark.parametrize("buffer", [None, 100_000])
+def test_fills_a_distant_link_unless_the_buffer_is_set(new_cluster, buffer):
+    """The set size is close to Kafka's default. The kernel doubles it."""
+    overrides = {"ottla.memory.bytes": str(2 << 30)} | ({"socket.send.buffer.bytes": str(buffer)} if buffer else {})
+    cluster = new_cluster("1+2", hosts="ipv4", overrides=overrides).start()
+    source, _ = cluster.brokers
+    cluster.network.delay(25)
+    in_flight = [0]
+    with ThreadPoolExecutor(1) as thread:
+        copying = thread.submit(copy, cluster, 1, COUNT)
+        while not copying.done():
+            sockets = subprocess.check_output([*source.prefix, "ss", "-tinH", f"sport = {source.port}"], text=True)
+            in_flight += [int(mss) * int(count) for mss, count in re.findall(r" mss:(\d+).* unacked:(\d+)", sockets)]
+        copying.result()
+    assert 0 < max(in_flight) < 300_000 if buffer else max(in_flight) > 500_000

@@ -4,6 +4,7 @@ import pytest
 
 from harness.checks import metrics
 from harness.clients.rdkafka import produce
+from harness.clients.worker import Worker
 from harness.nodes.mixed import KAFKA_NEW, NEWEST, OTTLA, named, rearrange, start_joined, version
 from harness.nodes.placement import make_topic_at, until_led
 from harness.nodes.restarts import start_again
@@ -186,6 +187,43 @@ def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
         stuck.connection.send(stuck.fetch_request(MaxWaitMs=3_600_000))
         until("loads that wait for no other ones", loads_before_any_failure)
         until("the failures of the hanging loads", lambda: failures() >= len(hanging))
+
+
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.only("ottla", reason="Kafka does not count failed loads")
+def test_java_goes_on_when_the_share_coordinator_returns(new_cluster):
+    """A load that fails, or that meets a starting coordinator, must not count as a loss of the state."""
+    cluster = new_cluster("3", overrides=PLACED)
+    leader, coordinator = cluster.nodes[2], cluster.nodes[3]
+    leader.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
+    leader.configure()
+    queue = Queue(cluster.start())
+    queue.group.write(JOBS, 3)
+    with queue.session() as session:
+        assert (session.take(3), session.acknowledge(ack(0, 2))) == (delivered(0, 2), 0)
+    queue.member.leave()
+    rearrange(cluster, STATE_TOPIC, {0: [3]})
+    coordinator.kill()
+    rearrange(cluster, JOBS, {0: [2, 1]})
+    produce(leader.bootstrap, JOBS, [{"value": "new"}])
+
+    def total(name: str, **labels: str) -> float:
+        found = metrics.of(leader).items()
+        return sum(value for (key, own), value in found if key == name and labels.items() <= dict(own).items())
+
+    worker = Worker(leader.bootstrap, "group", JOBS, "java")
+    try:
+        until("a fetch", lambda: total("kafka_network_requestmetrics_requests_total", request="ShareFetch"))
+        failures = total("ottla_share_failed_loads_total")
+        until("a failed load", lambda: total("ottla_share_failed_loads_total") > failures)
+        coordinator.start()
+        until("the accepted record", lambda: queue.group.progress(JOBS) == (4, 0))
+        worker.leave()
+    finally:
+        worker.kill()
+    assert [(one.value, one.count) for one in worker.deliveries] == [("new", 1)]
+    assert "has lost its state" not in leader.log
 
 
 def test_keeps_state_when_leaders_and_coordinators_move(new_cluster):

@@ -6,6 +6,7 @@ from harness.disks import checks, logs
 from harness.disks.client import Client
 from harness.nodes import retention
 from harness.nodes.cluster import Node
+from harness.topics import reassign
 from harness.wire import markers, requests
 from harness.wire.raw import build_batch
 
@@ -120,3 +121,25 @@ def test_gives_same_records_when_absent_replica_leads(new_machines, absence):
 
     machines.until("the tombstones and markers to go, now that all replicas have them", all_are_gone)
     assert committed() == EXPECTED
+
+
+@pytest.mark.long
+def test_removes_tombstones_when_dead_replica_is_reassigned(new_machines):
+    machines = new_machines("1+2", overrides=retention.BUSY)
+    (leader, dead), client, topics = machines.brokers, Client(machines), {"deleted", CONTROL}
+    client.create("deleted", [[leader.number, dead.number]], CONFIG)
+    client.create(CONTROL, [[leader.number]], CONFIG)
+    checks.until_in_sync(machines, client, topics)
+    machines.terminate(dead)
+    for topic in topics:
+        client.produce((topic, 0), build_batch([None], key=b"key"))
+
+    def is_gone(wanted: str) -> bool:
+        for topic in topics:
+            client.produce((topic, 0), build_batch([bytes(250)], key=FILLER))
+        return has_only_lasting_records(leader, wanted)
+
+    machines.until("the time of the tombstones to pass", lambda: is_gone(CONTROL))
+    assert b"key" in [record.key for record in machines.until("files", lambda: stored(leader, "deleted"))]
+    reassign(machines, "deleted", {0: [leader.number]})
+    machines.until("the tombstone to go", lambda: is_gone("deleted"))

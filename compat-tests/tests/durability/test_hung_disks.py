@@ -239,6 +239,21 @@ def test_cleans_good_dir_when_cleaning_meets_a_hung_dir(new_watched):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("hung", ["metadata", "replicas"])
+def test_answers_forwarded_change_while_the_disk_hangs(new_watched, hung):
+    """The broker cannot store the change, or cannot create all of its logs. So it must give up its wait."""
+    machines = new_watched("1+2", overrides=DEFAULT, two_dirs=(2,))
+    victim, other = machines.brokers
+    Client(machines).create("hung", [[victim.number]] * 2)
+    disk = (machines.disks if hung == "metadata" else machines.second_disks)[victim]
+    with disk.frozen(), Connection(victim) as connection:
+        creation = requests.create_topic(4, "new", [[other.number, victim.number]] * 4)
+        assert error_in(connection.ask(*creation)) == 0
+        machines.until("the topic on the other broker", lambda: view.partitions_by(other, "new"))
+    view.until_whole(machines, "new", 4)
+
+
+@pytest.mark.long
 def test_applies_metadata_when_a_move_meets_a_hung_dir(new_watched):
     scene = two_dirs(new_watched, SHORT)
     move = {"Dirs": [{"Path": str(scene.disk.place), "Topics": [{"Name": "good", "Partitions": [0]}]}]}

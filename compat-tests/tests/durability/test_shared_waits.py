@@ -79,6 +79,16 @@ def test_shares_commits_when_acks_wait_for_many_logs(node):
     assert sizes(broker) == acknowledged
 
 
+@pytest.mark.long
+def test_shares_commits_when_one_producer_pipelines(node):
+    broker, disk = node
+    count, before = 200, commits(disk)
+    with Connection(broker) as connection:
+        connection.send(*[requests.produce(8, "orders", raw.build_batch([bytes(5000)]))] * count)
+        assert [raw.written(connection.response(), "orders")[0] for _ in range(count)] == [0] * count
+    assert 0 < commits(disk) - before < count / 5
+
+
 def test_shares_commits_when_a_stop_syncs_many_logs(node):
     broker, disk = node
     assert write(broker, acks=1)

@@ -1,8 +1,14 @@
 """librdkafka writes some records twice because of its own rules.
 The history checker therefore accepts such duplicates."""
 
+import pytest
+from confluent_kafka import Producer
+
+from harness import settings
 from harness.checks.replicas import partition_bytes, stored
-from harness.clients import rdkafka
+from harness.clients import rdkafka, writes
+from harness.waiting import until
+from harness.wire.raw import build_batch
 from harness.wire.relay import HIDE, OUT_OF_ORDER_SEQUENCE_NUMBER, PASS, REFUSE
 
 
@@ -42,3 +48,27 @@ def test_librdkafka_writes_a_batch_twice_after_a_gap(relayed):
     seen = [(number, batch.origin.producer_epoch - epoch) for batch in batches for _, _, number in batch.records]
     assert seen == [(0, 0), (1, 0), (1, 1), (2, 1), (3, 1)], [str(batch.origin) for batch in batches]
     assert batches[2].origin.sequence == 0 and batches[1].origin.timestamp == batches[2].origin.timestamp
+
+
+@pytest.mark.long
+def test_repeats_at_most_64_requests_after_an_election(new_cluster):
+    """The default producer is not idempotent. It repeats each request that the old leader has stored, but not answered.
+    Ottla stores up to 64 such requests, and Kafka one."""
+    cluster = new_cluster("1+3").start()
+    leader, successor, slow = cluster.brokers
+    writes.create(cluster, "t", [[node.number for node in cluster.brokers]])
+    client, reports = Producer({"bootstrap.servers": leader.bootstrap, "batch.num.messages": 1}), rdkafka.Deliveries()
+    sent = [b"%03d" % number for number in range(200)]
+    client.produce("t", sent[0], on_delivery=reports)
+    reports.wait(client)
+    slow.pause()
+    for value in sent[1:]:
+        client.produce("t", value, on_delivery=reports)
+    in_flight = 64 if settings.TARGET == "ottla" else 1
+    size = (1 + in_flight) * len(build_batch(sent[:1]))
+    until("copies of the unanswered requests", lambda: successor.segments("t")[0].stat().st_size >= size)
+    leader.kill()
+    slow.resume()
+    reports.wait(client)
+    values = [message.value() for message in rdkafka.read_all(successor.bootstrap, "t")]
+    assert set(values) == set(sent) and len(values) - len(sent) <= 64

@@ -7,11 +7,14 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
 from harness.campaign.queue import Consumers
+from harness.checks import metrics
 from harness.checks.deliveries import ACCEPT
 from harness.clients import writes
+from harness.clients.member import CLIENTS
 from harness.disks.client import TRANSACTION, Client, error_in, produce_body
-from harness.nodes import view
+from harness.nodes import log_dirs, view
 from harness.nodes.cluster import Node
+from harness.ports import free_port
 from harness.topics import elect_preferred, reassign
 from harness.waiting import until
 from harness.wire import requests
@@ -21,6 +24,7 @@ from harness.wire.raw import build_batch
 pytestmark = [pytest.mark.only("ottla", reason="Kafka keeps such connections"), pytest.mark.long]
 
 NOT_LEADER_OR_FOLLOWER = 6
+WRONG_BROKER = "takes this broker for another one"
 PROPERTIES = {
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",
@@ -88,7 +92,7 @@ def test_clients_go_on_when_they_reached_the_wrong_broker(new_cluster):
 
         network.dns.names[meant.host] = network.addresses(meant.machine)
         assert not [api for api, call in stalled.items() if call.exception()]
-    assert "takes this broker for another one" in wrong.log
+    assert WRONG_BROKER in wrong.log
 
 
 def test_keeps_connection_when_a_new_one_would_not_help(new_cluster):
@@ -117,3 +121,25 @@ def test_keeps_connection_when_a_new_one_would_not_help(new_cluster):
 
         until("the end of the misled connection", is_closed)
         assert write(leaderless, 1) == write(verified, 2) == NOT_LEADER_OR_FOLLOWER
+
+
+@pytest.mark.heavy
+def test_keeps_members_connected_when_no_coordinator_exists(new_cluster, new_member):
+    """The coordinator loses its only replica with a log dir, and runs on. Its members are at the right address."""
+    cluster = new_cluster("1+2", overrides=PROPERTIES)
+    former, other = cluster.brokers
+    former.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
+    log_dirs.start_with_two_dirs(cluster)
+    for topic, log_dir in {"__consumer_offsets": log_dirs.second_dir(former), "t": former.data}.items():
+        writes.create(cluster, topic, [[former.number]], {"min.insync.replicas": "1"})
+        log_dirs.move(former, topic, [0], log_dir)
+    members = [new_member(cluster.bootstrap, client, "t", client) for client in CLIENTS]
+    until("the assignments", lambda: all(member.assigned for member in members))
+    log_dirs.take_away(log_dirs.second_dir(former))
+    refusals = metrics.sample("kafka_network_requestmetrics_errors_total", request="Heartbeat", error="NOT_COORDINATOR")
+    until("refused heartbeats", lambda: metrics.of(former).get(refusals, 0) >= len(members))
+
+    # The end of a misled connection to the other broker shows that the members' time would be over, too.
+    with closing(Client(cluster)) as misled:
+        until("the end of the misled connection", lambda: not misled.ask(other, *requests.list_offsets(5, "t", -1)))
+    assert WRONG_BROKER in other.log and WRONG_BROKER not in former.log

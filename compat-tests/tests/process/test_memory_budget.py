@@ -15,7 +15,7 @@ import pytest
 
 from harness import settings
 from harness.checks import metrics
-from harness.clients.rdkafka import create_topic
+from harness.clients.rdkafka import create_topic, read_all
 from harness.ports import free_port
 from harness.waiting import until
 from harness.wire import idle_members, requests
@@ -139,6 +139,24 @@ def zeros(count: int) -> bytes:
     """Returns a gzip batch with one record, which has a key and this many zeros."""
     body = b"\0\0\0\x02k" + varint(count) + bytes(count) + b"\0"
     return resealed(build_batch([b""], attributes=1)[:61] + gzip.compress(varint(len(body)) + body))
+
+
+@IN_CGROUP
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.parametrize("batch", [16_384, 4 * MIB], ids=["default", "split"])
+def test_stores_highest_zstd_level_in_a_small_container(new_broker, memory_limit, tools, tmp_path, batch):
+    """These records are about the largest that Java sends by default. It splits a batch that is too large."""
+    broker = new_broker()
+    limit = memory_limit(broker, 128)
+    topic, payload = create_topic(broker.start().bootstrap, "packed"), tmp_path / "payload"
+    payload.write_text("x" * 1_000_000)
+    config = [f"bootstrap.servers={broker.bootstrap}", "compression.type=zstd", "compression.zstd.level=22"]
+    config += [f"batch.size={batch}", "linger.ms=60000"]
+    load = ["--topic", topic, "--num-records", "3", "--throughput", "-1", "--payload-file", str(payload)]
+    tools.run("org.apache.kafka.tools.ProducerPerformance", *load, "--command-property", *config).ok()
+    assert [message.value() for message in read_all(broker.bootstrap, topic)] == [payload.read_bytes()] * 3
+    assert limit.kills == 0
 
 
 @IN_CGROUP

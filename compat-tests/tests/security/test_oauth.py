@@ -4,9 +4,10 @@ import itertools
 import socket
 import subprocess
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
+from confluent_kafka import KafkaError, Producer
 from confluent_kafka.admin import AdminClient
 
 from harness import settings
@@ -82,6 +83,24 @@ def test_new_keys_of_the_provider(signed, provider):
     admin = AdminClient(client(signed, provider.token()))
     admin.poll(0)
     assert admin.list_topics(timeout=settings.PATIENCE).brokers
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka does not start without the provider's keys")
+def test_accepts_logins_when_the_provider_returns(tmp_path):
+    with closing(Provider(tmp_path)) as provider, ExitStack() as stack:
+        provider.is_down = True
+        broker = sasl.SaslBroker(tmp_path / "broker", provider.listener("SASL"))
+        broker.options = provider.allow()
+        stack.callback(broker.start().kill)
+        topic, errors = rdkafka.create_topic(broker.bootstrap, "t"), []
+        producer = Producer(client(broker, provider.token()) | {"error_cb": lambda error: errors.append(error.code())})
+        reports = rdkafka.Deliveries()
+        producer.produce(topic, b"value", on_delivery=reports)
+        until("a refused login", lambda: producer.poll(0.05) and KafkaError._AUTHENTICATION in errors)
+        assert not reports.messages
+        provider.is_down = False
+        assert len(reports.wait(producer)) == 1
 
 
 @pytest.mark.only("ottla", reason="the tool belongs to Ottla's binary")

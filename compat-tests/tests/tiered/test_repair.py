@@ -6,6 +6,7 @@ import pytest
 
 from harness import tiering
 from harness.checks import metrics
+from harness.clients.rdkafka import create_topic
 from harness.disks import rot
 from harness.ports import free_port
 from harness.tiering import EARLIEST, LAST_TIERED, LATEST, METADATA_TOPIC
@@ -225,6 +226,23 @@ def test_leads_without_store_when_topic_is_new_or_allows_it(start, store):
         for topic in ("orders", "empty"):
             tiering.configure(broker, topic, {"unclean.leader.election.enable": "true"})
         assert [tiering.fill(broker, topic, 5) for topic in ("orders", "empty", "new")] == [40, 5, 5]
+
+
+@pytest.mark.long
+def test_waits_for_store_when_killed_with_an_intact_log(start, store):
+    """The node cannot know that its log is intact. Only tiered topics wait, and only as long as the outage lasts."""
+    broker = start()
+    topic = tiering.offloaded(broker, "orders")
+    create_topic(broker.bootstrap, "local")
+    broker.kill()
+    with tiering.outage(store):
+        broker.start()
+        until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client"))
+        assert tiering.append(broker, topic, build_batch([b"early"]))["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
+        assert tiering.fill(broker, "local", 5) == 5
+    tiering.until_served(broker, topic)
+    assert tiering.fill(broker, topic, 5) == 40
+    tiering.check(broker, topic, 0, 40)
 
 
 # ---- the scrub

@@ -7,7 +7,7 @@ from harness.waiting import until
 from harness.wire import quotas, requests
 from harness.wire.connection import Connection
 from harness.wire.groups import TOPIC_AUTHORIZATION_FAILED, Client
-from harness.wire.share import SHORT_LOCKS, Session, ShareGroup, ack, acquired, error
+from harness.wire.share import SHORT_LOCKS, Session, ShareGroup, ack, acquired, delivered, error
 
 
 def test_acquires_nothing_when_topic_is_forbidden(strict, strict_shares, unique):
@@ -116,3 +116,21 @@ def test_throttles_fetch_when_quota_is_exceeded(broker, shares, jobs, session, u
         assert slow.fetch(MaxWaitMs=30_000)["ThrottleTimeMs"] > 0
     quotas.change(broker, {"client-id": limited}, consumer_byte_rate=None)
     assert session.take(100).keys() == set(range(100, 200)), "no record is lost"
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka acquires records that it does not send")
+def test_uses_no_delivery_when_quota_is_exceeded(broker, shares, jobs, session, unique):
+    limited = unique("limited")
+    quotas.change(broker, {"client-id": limited}, consumer_byte_rate=quotas.NOTHING)
+    shares.client.catch_up()
+    shares.configure(SHORT_LOCKS)
+    shares.write(jobs, 100)
+    assert (session.take(100), session.acknowledge(ack(0, 99))) == (delivered(0, 99), 0)
+    with Connection(broker, client_id=limited) as greedy:
+        assert greedy.ask(*requests.fetch(11, jobs))["ThrottleTimeMs"] > 0
+    shares.write(jobs, 100)
+    with Session(Connection(broker, client_id=limited), shares.name, "b", session.topic_id) as slow:
+        response = slow.fetch()
+        assert response["ThrottleTimeMs"] > 0 and acquired(response) == {}
+        assert session.take(100) == delivered(100, 199)

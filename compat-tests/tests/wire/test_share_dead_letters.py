@@ -95,6 +95,29 @@ def test_keeps_record_until_dead_letter_is_written(broker, shares, jobs, session
     until("the end of the record", lambda: shares.progress(jobs) == (2, 0))
 
 
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka finishes the records without dead letters")
+@pytest.mark.parametrize("rejected", [1, 1500])
+def test_stops_at_lock_limit_until_letters_have_a_topic(broker, shares, jobs, session, unique, rejected):
+    dead, locks, total, taken = unique("dlq.late"), 2000, 3000, {}
+    shares.configure({TOPIC: dead})
+    for _ in range(total // 100):
+        shares.write(jobs, 100)
+
+    def work_up_to(count: int) -> None:
+        while len(taken) < count:
+            taken.update(new := session.take())
+            assert session.acknowledge(*(ack(at, at, REJECT if at < rejected else share.ACCEPT) for at in new)) == 0
+
+    work_up_to(locks)
+    assert (len(taken), session.poll(MaxWaitMs=500)) == (locks, {})
+    create(shares, dead)
+    work_up_to(total)
+    assert taken == share.delivered(0, total - 1)
+    assert len(letters(broker, dead, rejected)) == rejected
+    until("the end of the records", lambda: shares.progress(jobs) == (total, 0))
+
+
 @pytest.mark.only("ottla", reason="Kafka drops the record's headers")
 @pytest.mark.parametrize("copies", ["true", "false"])
 def test_keeps_own_headers_in_dead_letter(broker, shares, jobs, session, dead, copies):

@@ -201,6 +201,26 @@ def test_sends_second_attempt_alone_when_worker_has_died(group, jobs):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("index", [0, 1], ids=["same-partition", "other-partition"])
+def test_delivers_new_record_beside_many_last_attempts(group, unique, index):
+    """A new record waits for one response for each last attempt, but only in the partition of these attempts."""
+    topic, count = group.client.create(unique("jobs"), 2), 2000
+    group.configure({"share.delivery.count.limit": "2"})
+    for _ in range(count // 100):
+        group.write(topic, 100)
+    with group.consumer(topic) as dying:
+        assert dying.take(count) == delivered(0, count - 1)
+    with group.session(topic, "b", indexes=(0, 1)) as session:
+        assert (session.take(), session.acknowledge(ack(0, 0))) == ({0: 2}, 0)
+        new, earlier = group.write(topic, index=index), 0
+        while acquired(response := session.next(), index).get(new) != 1:
+            [last_attempt] = acquired(response)
+            assert session.acknowledge(ack(last_attempt, last_attempt)) == 0
+            earlier += 1
+    assert earlier < (count if index == 0 else count / 10)
+
+
+@pytest.mark.long
 def test_frees_waiting_records_when_their_workers_are_gone(new_broker):
     """The memory lets only one group read as far as the third key."""
     node = new_broker({"ottla.memory.bytes": str(128 << 20)}).start()

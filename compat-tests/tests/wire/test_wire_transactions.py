@@ -3,7 +3,7 @@
 import pytest
 
 from harness.waiting import until
-from harness.wire import requests
+from harness.wire import markers, requests
 from harness.wire.connection import Connection
 from harness.wire.raw import batches, build_batch, fetch_v4, produce_v8, written
 from harness.wire.transactional import INVALID_TXN_STATE, TRANSACTIONAL, Client
@@ -71,6 +71,23 @@ def test_old_markers_and_coordinators_are_refused(client, topic):
     assert end(client.epoch, 7, version=2) == 0, "a repeated marker"
     _, stored = fetch_v4(client.connection, name, 0, 0)
     assert [batch.attributes for batch in batches(stored)] == [TRANSACTIONAL, *[TRANSACTIONAL | CONTROL] * 2]
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka's transaction never completes")
+def test_completes_when_a_partition_has_a_newer_epoch(broker, client, topic):
+    fenced, other = topic(), topic()
+    for name in (fenced, other):
+        client.sequence = 0
+        assert (client.add(name), client.produce(name, b"v")) == (0, 0)
+    [result] = client.connection.ask(*markers.marker(fenced, client.id, False, client.epoch + 5))["Markers"]
+    assert requests.only_partition(result, fenced)["ErrorCode"] == 0
+    assert client.end(False) == 0
+    # The coordinator refuses the next producer until the transaction is complete.
+    Client(broker, client.name).connection.close()
+    for name in (fenced, other):
+        _, stored = fetch_v4(client.connection, name, 0, 0)
+        assert [batch.attributes for batch in batches(stored)] == [TRANSACTIONAL, TRANSACTIONAL | CONTROL]
 
 
 def test_fetch_lists_aborted_transactions_of_its_records(client, topic):
