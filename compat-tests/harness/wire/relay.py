@@ -19,7 +19,8 @@ NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 45
 #: The treatment of a Produce request. PASS: the broker gets the request, and the client gets the response. HIDE: the
 #: broker gets the request, but the client gets NOT_LEADER_OR_FOLLOWER. A leader that resigns before all replicas have
 #: the batch responds like this. REFUSE: the broker does not get the request, and the client gets the same error.
-PASS, HIDE, REFUSE = "pass", "hide", "refuse"
+#: SWALLOW: the broker gets the request, and the client gets no more responses on that connection.
+PASS, HIDE, REFUSE, SWALLOW = "pass", "hide", "refuse", "swallow"
 _NOT_LEADER = {"ErrorCode": NOT_LEADER_OR_FOLLOWER, "BaseOffset": -1}
 
 
@@ -94,9 +95,7 @@ class Relay:
                 while (request := _receive(client)) is not None and _key(request) != self.lost:
                     if _key(request) == self._delayed:
                         self._delayed, self._late = None, request
-                        while _receive(client) is not None:
-                            pass  # the client waits in vain, and connects again
-                        return
+                        return _ignore(client)
                     if _key(request) != PRODUCE:
                         self.inspect(request)
                         client.sendall(frame(self.change(_ask(broker, request))))
@@ -104,6 +103,8 @@ class Relay:
                         continue
                     for what, one in self._gather(client, broker, request):
                         answer = self._produce(broker, what, one)
+                        if what == SWALLOW:
+                            return _ignore(client)
                         self._deliver_late(broker)
                         client.sendall(frame(answer))
             except (ConnectionError, OSError):
@@ -150,6 +151,12 @@ class Relay:
             _partition(response).update(_NOT_LEADER)
             return _encoded(request, response)
         return answer
+
+
+def _ignore(client: socket.socket) -> None:
+    """Lets the client wait in vain, until it closes the connection."""
+    while _receive(client) is not None:
+        pass
 
 
 def _receive(peer: socket.socket) -> bytes | None:

@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.Future;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Collectors;
 
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -35,6 +36,7 @@ public final class Producers {
             case "codecs" -> scenarios.codecs();
             case "contents" -> scenarios.contents();
             case "large" -> scenarios.large();
+            case "late-retry" -> scenarios.lateRetry();
             case "times" -> scenarios.times();
             default -> throw new IllegalArgumentException(args[0]);
         }
@@ -92,6 +94,26 @@ public final class Producers {
             producer.send(record("k", "after")).get();
         }
         Check.same(List.of(1_000_000, 5), readAll().stream().map(r -> r.value().length).collect(Collectors.toList()), "sizes");
+    }
+
+    /**
+     * The first batch of partition 0 is retried after six later ones, and is still acknowledged at its offset. The caller
+     * must swallow the response to that batch, and then move the leader to the broker that leads partition 1.
+     */
+    private void lateRetry() throws Exception {
+        try (var producer = producer(Map.of("metadata.max.age.ms", "500"))) {
+            // The producer asks for metadata over its least busy connection, so it needs a second one.
+            producer.send(new ProducerRecord<>(topic, 1, null, bytes("connect"))).get();
+            Future<RecordMetadata> first = producer.send(new ProducerRecord<>(topic, 0, null, bytes("0")));
+            Check.until("the new leader", () -> LockSupport.parkNanos(10_000_000),
+                () -> producer.partitionsFor(topic).stream().map(p -> p.leader()).distinct().count() == 1);
+            for (long i = 1; i <= 6; i++)
+                Check.same(i, producer.send(new ProducerRecord<>(topic, 0, null, bytes("" + i))).get().offset(), "offset");
+            Check.that(!first.isDone(), "the first batch still waits for its response");
+            Check.same(0L, first.get().offset(), "offset of the retried batch");
+        }
+        var values = readAll().stream().filter(r -> r.partition() == 0).map(r -> text(r.value())).toList();
+        Check.same(List.of("0", "1", "2", "3", "4", "5", "6"), values, "records");
     }
 
     /** Records keep their timestamps, and offsets can be found by timestamp. */
