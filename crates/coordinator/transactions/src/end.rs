@@ -48,13 +48,16 @@ impl Transaction {
 
     /// Checks the producer of an EndTxn request. The end of a transaction raises the epoch, so a repeated
     /// request has the previous epoch. Returns true for a repeated request.
+    ///
+    /// The transaction of an older client ends in the epoch that this client got. A request with the previous
+    /// epoch then comes from a fenced producer, to which Kafka 4.4 would hand the epoch of its successor.
     fn check_end(&self, producer: &Producer) -> Result<bool, ErrorCode> {
         let is_same = producer.producer_epoch == self.producer_epoch;
         let has_next_epoch = producer.producer_epoch.checked_add(1) == Some(self.producer_epoch);
         let has_next_id = producer.producer_id == self.previous_producer_id
             && producer.producer_epoch == LAST_EPOCH
             && self.producer_epoch == 0;
-        let is_repeated = has_next_epoch || has_next_id;
+        let is_repeated = raises_epoch(self.client_version) && (has_next_epoch || has_next_id);
         let is_current = match self.state {
             State::CompleteCommit | State::CompleteAbort => is_same || is_repeated,
             _ => is_same,
