@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use ottla_replica_core::{AbortedTransaction, Event, Lineage, Partition, RemoteHead};
 use ottla_tiered_core::{Found, Segments};
-use ottla_types::{ErrorCode, Offset};
+use ottla_types::{ErrorCode, Offset, TopicPartitionId};
 
 use super::Broker;
 use crate::{
@@ -59,6 +59,20 @@ impl Broker {
         }
         response.batches = self.disk.logs[&tp].read(from, bound, 4);
         Ok(())
+    }
+
+    /// Replaces the known corrupt batches that the bucket has, too.
+    pub(super) fn repair_from_bucket(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) -> Option<()> {
+        let segments = self.tiers.segments(tp)?;
+        let mut lineage = self.replicas.get(&tp)?.partition.lineage();
+        lineage.local_start = segments.copied_end(&lineage);
+        let log = self.disk.logs.get_mut(&tp)?;
+        for last in log.found_damage().filter(|last| *last < lineage.local_start).collect::<Vec<_>>() {
+            let object = env.remote.get(env.rng, find(env, segments, &lineage, last)?.segment.id).ok()?;
+            let copy = object.batches.iter().find(|batch| batch.facts.last_offset == last)?;
+            env.note(Note::Repairs { copied: log.repair(last, copy) });
+        }
+        Some(())
     }
 
     /// Lets a follower continue at its leader's local start. `None` if the head cannot be read yet.

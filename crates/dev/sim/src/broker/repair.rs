@@ -167,7 +167,14 @@ impl Broker {
         }
         match step {
             Step::Wait(_) => {}
-            Step::Copy => case.run(env, replica, copy_job(&sources(self.id, partition, &self.image), log)),
+            Step::Copy => {
+                let sources = sources(self.id, partition, &self.image);
+                // The bucket is the last resort.
+                if case.repair.has_failed() {
+                    self.repair_from_bucket(env, tp);
+                }
+                case.run(env, &self.replicas[&tp], copy_job(&sources, &self.disk.logs[&tp]));
+            }
             Step::ReadSource(source) => {
                 case.run(env, replica, Job::Read { source, read: SourceRead::default() })
             }
