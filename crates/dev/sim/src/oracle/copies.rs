@@ -187,6 +187,19 @@ impl Oracle {
         history.map_or(0, |it| if is_possible { it.unclean.epochs.len() } else { 0 })
     }
 
+    /// Returns the last of the [`commits`](Self::commits), unless an allowed loss has taken a later one after
+    /// a compaction. The group may then have no offset at all.
+    pub(crate) fn last_commit(&self, index: i32) -> Option<(u64, Offset)> {
+        let last = self.commits(index).pop()?;
+        let present = self.committed_batches(OFFSETS_TOPIC, 0);
+        let history = self.partitions.get(&self.id_of(OFFSETS_TOPIC, 0))?;
+        let mut later = history.batches.iter().skip_while(|it| it.content != last.0);
+        let has_lost_later = later.any(|it| {
+            offsets_in(it, index).next().is_some() && present.iter().all(|p| p.content != it.content)
+        });
+        (self.compacted == 0 || !has_lost_later).then_some(last)
+    }
+
     /// Returns the commits of the only group in a partition, in the order of their records. Each has the
     /// content of its batch, and the committed offset.
     pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
@@ -195,18 +208,20 @@ impl Oracle {
         for batch in self.committed_batches(OFFSETS_TOPIC, 0).into_iter().rev() {
             let producer = batch.facts.producer_id;
             outcomes.extend(batch.end().map(|end| (producer, end.marker)));
-            let Payload::Records(records) = &*batch.payload else { continue };
-            for (key, value) in records {
-                if let Ok(Some(Record::Offset { partition, value, .. })) =
-                    Record::decode(key, value.as_deref())
-                    && partition == index
-                    && (!batch.facts.transactional || outcomes.get(&producer) == Some(&Marker::Commit))
-                {
-                    commits.push((batch.content, value.offset));
-                }
+            if !batch.facts.transactional || outcomes.get(&producer) == Some(&Marker::Commit) {
+                commits.extend(offsets_in(batch, index).map(|offset| (batch.content, offset)));
             }
         }
         commits.reverse();
         commits
     }
+}
+
+/// Returns the offsets for the partition `index` in a batch of `__consumer_offsets`.
+fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = Offset> {
+    let records = if let Payload::Records(records) = &*batch.payload { &records[..] } else { &[] };
+    records.iter().filter_map(move |(key, value)| match Record::decode(key, value.as_deref()) {
+        Ok(Some(Record::Offset { partition, value, .. })) if partition == index => Some(value.offset),
+        _ => None,
+    })
 }

@@ -66,7 +66,7 @@ impl Promise {
         let source = &worlds[1 - standby].oracle;
         Self {
             batches: partitions().map(|name| (name, committed(source, name))).collect(),
-            commits: partitions().filter(|it| it.0 == INPUT).map(|it| source.commits(it.1).pop()).collect(),
+            commits: partitions().filter(|it| it.0 == INPUT).map(|it| source.last_commit(it.1)).collect(),
             losses: losses(&worlds[standby].oracle),
             has_offsets: true,
         }
