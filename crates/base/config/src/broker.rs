@@ -320,6 +320,7 @@ fields! {
     /// `transaction.*`.
     TransactionsConfig(from: Reader<'_>) {
         max_timeout_ms: i32 = "transaction.max.timeout.ms";
+        abort_interval_ms: u32 = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
         next_transaction_wait_ms: i32 = "add.partitions.to.txn.retry.backoff.max.ms";
         retry_backoff_ms: u32 = "add.partitions.to.txn.retry.backoff.ms";
         id_expiration_ms: i32 = "transactional.id.expiration.ms";

@@ -72,6 +72,7 @@ impl AllCoordinators {
         let parts = TransactionParts {
             config: TransactionsConfig {
                 max_timeout_ms: config.transactions.max_timeout_ms,
+                abort_interval_ms: config.transactions.abort_interval_ms,
                 next_transaction_wait_ms: config.transactions.next_transaction_wait_ms,
                 retry_backoff_ms: config.transactions.retry_backoff_ms,
                 id_expiration_ms: config.transactions.id_expiration_ms,

@@ -238,7 +238,9 @@ impl Transactions {
             && let Some(due_ms) = transaction.due_ms(self.config.id_expiration_ms)
         {
             let left = due_ms.saturating_sub(ctx.earliest.0.max(transaction.started_ms));
-            self.timeouts.insert(id.clone(), ctx.now.plus(left.max(0)));
+            let due = ctx.now.plus(left.max(0));
+            let until_check = (-due.0).rem_euclid(self.config.abort_interval_ms.into());
+            self.timeouts.insert(id.clone(), due.plus(until_check));
         }
     }
 

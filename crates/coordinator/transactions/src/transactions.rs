@@ -32,6 +32,9 @@ const MAX_EXPIRED: usize = 10_000;
 pub struct TransactionsConfig {
     /// `transaction.max.timeout.ms`: longest timeout that a client may ask for.
     pub max_timeout_ms: i32,
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: transactions time out only at multiples
+    /// of this time. Applications that overrun their timeout during a failover rely on that grace.
+    pub abort_interval_ms: u32,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: longest time that partitions wait until the previous
     /// transaction of their client is complete.
     pub next_transaction_wait_ms: i32,
@@ -45,6 +48,7 @@ impl Default for TransactionsConfig {
     fn default() -> Self {
         Self {
             max_timeout_ms: 900_000,
+            abort_interval_ms: 10_000,
             next_transaction_wait_ms: 100,
             retry_backoff_ms: 20,
             id_expiration_ms: 604_800_000,

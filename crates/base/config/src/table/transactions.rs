@@ -16,8 +16,8 @@ keys! { TRANSACTIONS: Broker;
         "Time that the state of an idle producer id is kept."
     needless "producer.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's Produce purgatory. Ottla does not need it."
-    needless "transaction.abort.timed.out.transaction.cleanup.interval.ms": Int = "10000", AtLeast(1), Low, ReadOnly;
-        "Interval between Kafka's checks for timed out transactions. Ottla aborts them on time."
+    done "transaction.abort.timed.out.transaction.cleanup.interval.ms": Int = "10000", AtLeast(1), Low, ReadOnly;
+        "Interval between the checks that abort transactions after their timeout."
     done "transaction.max.timeout.ms": Int = "900000", AtLeast(1), High, ReadOnly;
         "Longest transaction timeout a producer may ask for."
     done "transaction.partition.verification.enable": Boolean = "true", Any, Low, ClusterWide;

@@ -225,7 +225,11 @@ async fn completes_when_every_partition_has_its_marker() {
 #[tokio::test(start_paused = true)]
 async fn expires_the_oldest_idle_ids_only_when_memory_is_short() {
     const HOUR_MS: u64 = 3_600_000;
-    let config = TransactionsConfig { max_timeout_ms: i32::MAX, ..TransactionsConfig::default() };
+    let config = TransactionsConfig {
+        max_timeout_ms: i32::MAX,
+        abort_interval_ms: 1,
+        ..TransactionsConfig::default()
+    };
     let coordinators = start_with(config, &MemoryLog::new(), &Arc::default());
     let memory = StateMemory::new(80_000);
     coordinators.limit_to(memory.clone());

@@ -58,7 +58,11 @@ impl World {
     fn new(version: i16) -> Self {
         let ids = Arc::new(ProducerIds::default());
         ids.refill(0..1_000);
-        let config = TransactionsConfig { max_timeout_ms: 1_000, ..TransactionsConfig::default() };
+        let config = TransactionsConfig {
+            max_timeout_ms: 1_000,
+            abort_interval_ms: 1,
+            ..TransactionsConfig::default()
+        };
         Self {
             core: Transactions::new(config, ids.clone(), version),
             ids,
@@ -140,7 +144,8 @@ impl World {
             }
             Event::Crash => {
                 self.markers.clear();
-                self.core = Transactions::new(TransactionsConfig::default(), self.ids.clone(), self.version);
+                let config = TransactionsConfig { abort_interval_ms: 1, ..TransactionsConfig::default() };
+                self.core = Transactions::new(config, self.ids.clone(), self.version);
                 for record in &self.log {
                     let (key, value) = record.encode().expect("short names");
                     self.core.load(&key, value.as_deref(), None).expect("our own bytes");

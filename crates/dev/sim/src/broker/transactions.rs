@@ -39,7 +39,11 @@ impl Simulated for Transactions {
 
     fn new(broker: &Broker) -> Self {
         let version = broker.image.features.level(feature::TRANSACTION_VERSION);
-        let config = TransactionsConfig { max_timeout_ms: i32::MAX, ..TransactionsConfig::default() };
+        let config = TransactionsConfig {
+            max_timeout_ms: i32::MAX,
+            abort_interval_ms: 50,
+            ..TransactionsConfig::default()
+        };
         Self::new(config, Arc::clone(&broker.producer_ids), version)
     }
 

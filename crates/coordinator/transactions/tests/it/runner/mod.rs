@@ -36,7 +36,7 @@ impl Default for Conversation {
         let ids = Arc::new(ProducerIds::default());
         ids.refill(7..1_000);
         Self {
-            config: TransactionsConfig::default(),
+            config: TransactionsConfig { abort_interval_ms: 1, ..TransactionsConfig::default() },
             ids,
             version: 2,
             transactions: None,
@@ -58,6 +58,7 @@ impl goldenscript::Runner for Conversation {
             "config" => {
                 let config = &mut self.config;
                 config.max_timeout_ms = number(&mut args, "max-timeout", config.max_timeout_ms)?;
+                config.abort_interval_ms = number(&mut args, "interval", config.abort_interval_ms)?;
                 config.next_transaction_wait_ms = number(&mut args, "wait", config.next_transaction_wait_ms)?;
                 config.id_expiration_ms = number(&mut args, "expiration", config.id_expiration_ms)?;
                 self.ids.refill(7..7 + number(&mut args, "ids", 1_000)?);
