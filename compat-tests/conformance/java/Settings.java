@@ -181,11 +181,10 @@ final class Settings {
         }
     }
 
-    /** Sets Kafka's defaults for tests that compare whole responses. Ottla shortens these intervals unless they are set. */
+    /** Sets Kafka's defaults for tests that compare whole responses. Ottla shortens this interval unless it is set. */
     private void fixGroupIntervals() {
         if (Reporter.testClass().startsWith("kafka.server.")) {
             for (String type : List.of("consumer", "share", "streams")) {
-                values.putIfAbsent("group." + type + ".heartbeat.interval.ms", "5000");
                 values.putIfAbsent("group." + type + ".assignment.interval.ms", "1000");
             }
         }

@@ -122,8 +122,6 @@ class Mask:
             return [self._plain(batch) for batch in batches.describe(value)]
         if (each.name in _VOLATILE or f"{api}.{each.name}" in _VOLATILE) and value != -1:
             return "<some>"
-        if each.name == "HeartbeatIntervalMs" and value > 0:  # Ottla names shorter intervals (docs/differences.md)
-            return "<some>"
         return self._named(each.name, value)
 
     def _plain(self, value):

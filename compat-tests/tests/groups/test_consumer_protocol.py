@@ -1,5 +1,7 @@
 """librdkafka, Java and franz-go in consumer groups with `group.protocol=consumer` (KIP-848)."""
 
+import time
+
 import pytest
 from confluent_kafka import TopicPartition
 
@@ -183,3 +185,16 @@ def test_keeps_members_when_broker_is_killed(new_broker, new_member):
     group.leave(first)
     group.until_stable(own)
     group.reads_and_commits()
+
+
+@long
+def test_rebalances_when_heartbeats_are_slow(relayed, new_member):
+    """librdkafka takes the heartbeat interval as the timeout of its heartbeats."""
+    broker, relay = relayed
+    group = Group(new_member, f"127.0.0.1:{relay.port}", create_topic(broker.bootstrap, "t", PARTITIONS))
+    consumer_group_heartbeat = b"\0\x44"
+    relay.inspect = lambda request: request.startswith(consumer_group_heartbeat) and time.sleep(1.5)
+    for _ in range(2):
+        member = group.join("librdkafka")
+        group.reads_and_commits()
+        assert not member.errors

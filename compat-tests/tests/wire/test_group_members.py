@@ -216,24 +216,11 @@ def test_names_interval_when_the_group_has_its_own(kind, group, source):
     assert first.beat()["HeartbeatIntervalMs"] == 15_000
 
 
-@pytest.mark.only("ottla", reason="Kafka always names the configured interval")
-def test_shortens_interval_when_none_is_configured(kind, group, source):
+def test_names_the_default_interval_in_every_state(kind, group, source):
     first, second = revoking(kind, group, source)
-    assert [member.send()["HeartbeatIntervalMs"] for member in (first, second)] == [500, 500]
+    assert [member.send()["HeartbeatIntervalMs"] for member in (first, second)] == [5000, 5000]
     settle([first, second], partitions(source))
-    assert [member.send()["HeartbeatIntervalMs"] for member in (first, second)] == [1000, 1000]
-
-
-@pytest.mark.long
-@pytest.mark.only("ottla", reason="Kafka always names the configured interval")
-@pytest.mark.parametrize("size, idle, waiting", [(200, 2000, 1000), (600, 5000, 2500)])
-def test_lengthens_interval_when_group_is_large(kind, group, unique, size, idle, waiting):
-    topic = group.client.create(unique("topic"), size)
-    members = [kind(group, f"m{number}", [topic]).join() for number in range(size)]
-    # The first member still owns everything. It must give partitions up, and the last member waits for one.
-    assert [member.beat()["HeartbeatIntervalMs"] for member in (members[-1], members[0])] == [waiting] * 2
-    settle(members, partitions(topic, size))
-    assert {member.send()["HeartbeatIntervalMs"] for member in members} == {idle}
+    assert [member.send()["HeartbeatIntervalMs"] for member in (first, second)] == [5000, 5000]
 
 
 def test_refuses_requests_when_only_classic_is_served(new_broker):

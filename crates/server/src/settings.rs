@@ -81,7 +81,6 @@ fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
     ModernConfig {
         session_timeout_ms: limits.session_timeout_ms,
         heartbeat_interval_ms: limits.heartbeat_interval_ms,
-        shortens_heartbeats: !limits.is_heartbeat_interval_set,
         assignment_interval_ms: limits.assignment_interval_ms,
         offloads_assignor: limits.offloads_assignor,
         max_size: limits.max_size.unsigned_abs() as usize,
@@ -226,7 +225,7 @@ mod tests {
         ]);
         assert!(!config.groups.serves_consumer_groups && config.groups.serves_streams_groups);
         let consumer = ConsumerConfig {
-            modern: ModernConfig { shortens_heartbeats: false, max_size: 7, ..ModernConfig::default() },
+            modern: ModernConfig { max_size: 7, ..ModernConfig::default() },
             assignors: vec![Assignor::Range, Assignor::Uniform],
             migration_policy: MigrationPolicy { upgrade: true, downgrade: false },
             regex_refresh_interval_ms: 20_000,

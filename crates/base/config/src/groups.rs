@@ -101,8 +101,6 @@ pub struct ModernGroupLimits {
     pub session_timeout_ms: Bounded,
     /// `heartbeat.interval.ms`.
     pub heartbeat_interval_ms: Bounded,
-    /// True if the operator has set `heartbeat.interval.ms`, even to its default.
-    pub is_heartbeat_interval_set: bool,
     /// `assignment.interval.ms`.
     pub assignment_interval_ms: Bounded,
     /// `assignor.offload.enable`.
@@ -117,7 +115,6 @@ impl ModernGroupLimits {
         Self {
             session_timeout_ms: Bounded::read(layers, kind, "session.timeout.ms"),
             heartbeat_interval_ms: Bounded::read(layers, kind, "heartbeat.interval.ms"),
-            is_heartbeat_interval_set: layers.set_text(&key("heartbeat.interval.ms")).is_some(),
             assignment_interval_ms: Bounded::read(layers, kind, "assignment.interval.ms"),
             offloads_assignor: layers.flag(&key("assignor.offload.enable")),
             max_size: layers.int(&key("max.size")),

@@ -66,8 +66,6 @@ pub struct ModernConfig {
     pub session_timeout_ms: Bounded,
     /// `heartbeat.interval.ms`.
     pub heartbeat_interval_ms: Bounded,
-    /// True if the operator has not set the interval. Small groups then get a shorter one (ADR 0030).
-    pub shortens_heartbeats: bool,
     /// `assignment.interval.ms`: shortest time between two target assignments (KIP-1263).
     pub assignment_interval_ms: Bounded,
     /// `assignor.offload.enable`: large groups are assigned without the shard's lock.
@@ -81,7 +79,6 @@ impl Default for ModernConfig {
         Self {
             session_timeout_ms: Bounded { value: 45_000, min: 45_000, max: 60_000 },
             heartbeat_interval_ms: Bounded { value: 5_000, min: 5_000, max: 15_000 },
-            shortens_heartbeats: true,
             assignment_interval_ms: Bounded { value: 1_000, min: 0, max: 15_000 },
             offloads_assignor: true,
             max_size: i32::MAX as usize,

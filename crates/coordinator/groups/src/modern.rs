@@ -111,16 +111,6 @@ pub(crate) trait Rules: GroupKind {
     /// Returns the partition whose owner commits the offsets of a partition.
     fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Assignable>;
 
-    /// True if a short heartbeat interval would harm the members.
-    fn needs_full_interval(_: &Self::State) -> bool {
-        false
-    }
-
-    /// True if members will soon get further partitions, although the group has no new epoch yet.
-    fn expects_more(_: &Self::State) -> bool {
-        false
-    }
-
     /// False if the group cannot have assignments.
     fn is_ready(_: &ModernGroup<Self>) -> bool {
         true

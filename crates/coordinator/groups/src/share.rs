@@ -150,10 +150,6 @@ impl Rules for Share {
     fn reader(_: &Sharing, _: &CommitTopic, _: i32) -> Option<TopicPartitionId> {
         None
     }
-
-    fn expects_more(state: &Sharing) -> bool {
-        state.job.is_some()
-    }
 }
 
 impl ShareGroup {

@@ -182,12 +182,6 @@ impl Rules for Streams {
         Some(Task { role: Role::Active, subtopology: state.readers.get(&topic.name)?.clone(), partition })
     }
 
-    /// An application stops if its source topics are missing for two heartbeat intervals.
-    fn needs_full_interval(state: &Application) -> bool {
-        let problem = state.configured.as_ref().and_then(|topology| topology.problem.as_ref());
-        problem.is_some_and(|problem| problem.code == StatusCode::MissingSourceTopics)
-    }
-
     fn is_ready(group: &StreamsGroup) -> bool {
         let validated = group.metadata().and_then(|metadata| metadata.validated_topology_epoch);
         group.own.topology.as_ref().is_some_and(|topology| Some(topology.epoch) == validated)

@@ -5,17 +5,10 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_types::{ApiError, ErrorCode};
 
 use super::{
-    AWAY_EPOCH, Current, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, MemberState, ModernGroup,
-    ModernRecord, Profile, Rules, TargetEpoch,
+    AWAY_EPOCH, Current, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat, ModernGroup, ModernRecord,
+    Profile, Rules, TargetEpoch,
 };
 use crate::{GroupType, turn::Turn};
-
-/// Shortest heartbeat interval in milliseconds that idle members get. librdkafka also takes the interval as
-/// the timeout of its next heartbeat, so half of this is about the lowest safe value.
-const SHORT_INTERVAL_MS: i32 = 1_000;
-/// Milliseconds of heartbeat interval per member. So the heartbeats of a group stay below 100 per second,
-/// until the configured interval is reached.
-const INTERVAL_MS_PER_MEMBER: i32 = 10;
 
 /// The way in which a member joins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -239,29 +232,13 @@ impl<K: Rules> ModernGroup<K> {
     ) -> MemberAnswer<K> {
         self.restart_session(turn, id);
         let current = self.current(id);
+        let own_interval = turn.cluster.group_value(&self.id, K::KEYS.heartbeat_interval);
         MemberAnswer {
             member_id: id.clone(),
             member_epoch: current.epoch,
-            heartbeat_interval_ms: self.heartbeat_interval_ms(turn, &current),
+            heartbeat_interval_ms: K::config(turn.config).heartbeat_interval_ms.or_own(own_interval),
             assignment: tells_assignment.then_some(current),
         }
-    }
-
-    /// Returns the time until a member's next heartbeat. Members learn of changes only by heartbeats, so a
-    /// short interval makes rebalances quick (ADR 0030).
-    fn heartbeat_interval_ms(&self, turn: &Turn<'_, '_>, current: &Current<K>) -> i32 {
-        let config = K::config(turn.config);
-        let own = turn.cluster.group_value(&self.id, K::KEYS.heartbeat_interval);
-        let configured = config.heartbeat_interval_ms.or_own(own);
-        if own.is_some() || !config.shortens_heartbeats || K::needs_full_interval(&self.own) {
-            return configured;
-        }
-        let members = i32::try_from(self.len()).unwrap_or(i32::MAX);
-        let idle = members.saturating_mul(INTERVAL_MS_PER_MEMBER).max(SHORT_INTERVAL_MS).min(configured);
-        let waits = current.state != MemberState::Stable
-            || self.group_epoch() > self.target_epoch()
-            || K::expects_more(&self.own);
-        if waits { idle / 2 } else { idle }
     }
 
     /// Handles a heartbeat that leaves. Returns true if the caller must remove the member. A static member

@@ -27,7 +27,6 @@ pub(super) fn configure(config: &mut GroupsConfig, args: Args<'_, '_>) -> Result
         modern.max_size = config.max_size;
         modern.assignment_interval_ms.value = interval.unwrap_or(modern.assignment_interval_ms.value);
         modern.heartbeat_interval_ms.value = heartbeat.unwrap_or(modern.heartbeat_interval_ms.value);
-        modern.shortens_heartbeats = heartbeat.is_none();
     }
     config.share.assigns_at_once = interval.is_none();
     config.streams.initial_rebalance_delay_ms = config.initial_rebalance_delay_ms;
