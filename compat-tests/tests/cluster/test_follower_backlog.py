@@ -91,3 +91,21 @@ def test_fills_a_distant_link_unless_the_buffer_is_set(new_cluster, buffer):
             in_flight += [int(mss) * int(count) for mss, count in re.findall(r" mss:(\d+).* unacked:(\d+)", sockets)]
         copying.result()
     assert 0 < max(in_flight) < 300_000 if buffer else max(in_flight) > 500_000
+
+
+@pytest.mark.long
+@pytest.mark.root("each node has its own network namespace")
+def test_acknowledges_writes_beside_a_backlog_on_a_slow_link(new_cluster):
+    """The link needs longer for 9 MiB than a producer waits, and than a follower may lag."""
+    cluster = new_cluster("1+2", hosts="ipv4", overrides={"ottla.memory.bytes": str(2 << 30)}).start()
+    source, target = cluster.brokers
+    make_topic_at(cluster, "live", {0: [source.number, target.number]}, min_insync_replicas="2")
+    cluster.network.limit(target.number, 2000)
+    with Connection(source) as connection:
+        make_topic_at(cluster, TOPIC, {0: [source.number]})
+        until("the leader to serve", lambda: serves(admin(cluster.bootstrap), TOPIC, 1))
+        for _ in range(COUNT):
+            assert produce_v8(connection, TOPIC, BATCH, acks=1)[0] == 0
+        reassign(cluster, TOPIC, {0: [source.number, target.number]})
+        while sum(file.stat().st_size for file in target.segments(TOPIC)) < 5 * len(BATCH):
+            assert produce_v8(connection, "live", build_batch([b"v"]))[0] == 0

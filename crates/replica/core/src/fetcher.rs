@@ -145,6 +145,7 @@ pub struct Core {
     /// True if the current request lacks a partition that is worth an interruption.
     left_out: bool,
     interrupted: Millis,
+    last_request: Millis,
     last_response: Millis,
 }
 
@@ -167,6 +168,7 @@ impl Core {
             failures: 0,
             left_out: false,
             interrupted: Millis(i64::MIN / 2),
+            last_request: Millis(i64::MIN / 2),
             last_response: Millis(i64::MIN / 2),
         }
     }
@@ -323,6 +325,7 @@ impl Core {
             self.session.reset();
             return Step::Wait(self.paused.first().map(|(until, _)| *until));
         }
+        self.last_request = now;
         Step::Fetch(self.request())
     }
 
@@ -345,7 +348,7 @@ impl Core {
         sizes: &[(TopicPartitionId, usize)],
         is_throttled: impl Fn(&TopicPartitionId) -> bool,
     ) -> bool {
-        self.backlog.note(&self.limits, sizes, is_throttled);
+        self.backlog.note(&self.limits, sizes, self.last_response.since(self.last_request), is_throttled);
         let is_large = sizes.iter().map(|(_, bytes)| bytes).sum::<usize>() >= HANDED_OVER_MIN;
         is_large && (self.fetches_ahead() || self.limits.appenders.min(sizes.len()) > 1)
     }

@@ -43,23 +43,32 @@ impl Limits {
     }
 }
 
+/// Time in ms within which a raised response should arrive. Producers wait for it, because it also has the
+/// records of the partitions that are in sync.
+const TRANSFER_MS: usize = 1_000;
+
 /// The partitions whose latest records were so many that the leader may have more.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     lagging: BTreeSet<TopicPartitionId>,
     /// Number of those that the latest response had no room for.
     waiting: usize,
+    /// Bytes that arrive in [`TRANSFER_MS`], at the rate of the latest response.
+    affordable: usize,
 }
 
 impl Backlog {
-    /// Notes the bytes of each partition with records in a response. A throttled partition never counts.
+    /// Notes the bytes of each partition with records in a response, which took `took_ms` to arrive. A
+    /// throttled partition never counts.
     pub(super) fn note(
         &mut self,
         limits: &Limits,
         sizes: &[(TopicPartitionId, usize)],
+        took_ms: i64,
         is_throttled: impl Fn(&TopicPartitionId) -> bool,
     ) {
         let bytes: usize = sizes.iter().map(|(_, bytes)| bytes).sum();
+        self.affordable = bytes.saturating_mul(TRANSFER_MS) / usize::try_from(took_ms).unwrap_or(0).max(1);
         if bytes + limits.partition() <= limits.response() {
             // The response had room left, so the partitions without records have caught up.
             self.lagging.clear();
@@ -91,7 +100,8 @@ impl Backlog {
         if !limits.may_raise || !self.contains(key) {
             return limits.partition_bytes;
         }
-        limits.partition_bytes.max((limits.response() - limits.partition()) / self.lagging.len())
+        let shared = self.affordable.min(limits.response() - limits.partition());
+        limits.partition_bytes.max(shared / self.lagging.len())
     }
 
     /// True if the partitions that had no room in the latest response can fill the next one, and both

@@ -46,6 +46,17 @@ fn shares_the_response_among_lagging_partitions() {
 }
 
 #[test]
+fn raises_the_limit_only_to_what_arrives_in_a_second() {
+    for (took_ms, limit) in [(100, 9 * MIB), (250, 4 * MIB), (4_000, MIB)] {
+        let mut core = started(1, LIMITS);
+        assert!(core.answered(Millis(took_ms), ErrorCode::NONE, 7));
+        core.received(&[(key(0), MIB)], |_| false);
+        append(&mut core, 0..1, 11);
+        assert_eq!(fetch(&mut core, took_ms).partition_max_bytes, [limit]);
+    }
+}
+
+#[test]
 fn keeps_the_limits_of_the_operator_and_of_memory() {
     let mut core = started(1, Limits { may_raise: false, ..LIMITS });
     assert_eq!(limits_after(&mut core, 0..1, MIB, 11), [MIB]);
