@@ -159,10 +159,18 @@ impl Standing {
         self.is_renewed(now) && offset >= self.needed_offset
     }
 
-    /// Returns the metadata offset of this broker's last hand-over, or -1. With an older image, the broker
-    /// does not know which partitions it still leads.
-    pub fn hand_over_offset(&self) -> Offset {
-        self.hand_over_offset
+    /// Returns the end of the session, and the metadata offset that it needs. Within these bounds,
+    /// [`has_session`](Self::has_session) holds.
+    pub fn session_bounds(&self) -> (Millis, Offset) {
+        (self.renewed.map_or(Millis(i64::MAX), |at| at.plus(self.settings.session_ms)), self.needed_offset)
+    }
+
+    /// True if metadata that probably names other leaders is on its way: the broker has handed partitions
+    /// over, or its session has ended while the process was paused. Records with `acks=1` would be lost.
+    ///
+    /// After a pause, this lasts for at most half a session timeout, because the quorum may be down.
+    pub fn awaits_metadata(&self, now: Millis, offset: Offset) -> bool {
+        offset < self.hand_over_offset || !(self.has_session(now, offset) || self.is_in_doubt())
     }
 
     /// True if heartbeats have failed for so long that probes must ask whether this broker is fenced.
@@ -206,7 +214,10 @@ impl Standing {
     fn tick(&mut self, now: Millis, offset: Offset, others: &[OtherBroker]) -> Vec<NodeId> {
         let passed = now.since(std::mem::replace(&mut self.last_tick, now)).clamp(0, self.settings.tick_ms);
         self.age_session(now, offset, passed);
-        self.watched = others.iter().filter_map(|it| Some((it.id, self.watch(it, now, passed)?))).collect();
+        let leaders = self.watched.values().filter(|one| one.broker.fetched.is_some());
+        let suspicion = leaders.map(|one| one.silent_ms + passed).max().filter(|ms| *ms > self.suspect_ms());
+        let watch = |it: &OtherBroker| Some((it.id, self.watch(it, now, passed, suspicion)?));
+        self.watched = others.iter().filter_map(watch).collect();
         let is_due = |one: &&Watched| {
             self.is_in_doubt() || (!one.broker.is_fenced && one.silent_ms >= self.suspect_ms())
         };
@@ -232,7 +243,16 @@ impl Standing {
     }
 
     /// Returns the next state of a broker. `None` if no answer of that broker is expected.
-    fn watch(&self, broker: &OtherBroker, now: Millis, passed: i64) -> Option<Watched> {
+    ///
+    /// `suspicion` is the silence in ms of a suspected leader. Its possible successors are then probed, too.
+    /// If they are just as silent, for example because all handshakes are slow, a hand-over would not help.
+    fn watch(
+        &self,
+        broker: &OtherBroker,
+        now: Millis,
+        passed: i64,
+        suspicion: Option<i64>,
+    ) -> Option<Watched> {
         let known = self.watched.get(&broker.id);
         // A dead broker is fenced sooner. So this one has a broken link, and a restart does not mend that.
         let is_cut =
@@ -244,6 +264,7 @@ impl Standing {
             Some(known) => known.silent_ms + passed,
             // The same cut has probably stopped the heartbeats.
             None if self.is_in_doubt() => self.settings.session_ms / 2,
+            None if broker.fetched.is_none() => suspicion.map_or(0, |ms| ms.min(self.suspect_ms() + passed)),
             None => 0,
         };
         // After a cut, only a probe tells whether this broker was fenced meanwhile.
@@ -257,7 +278,8 @@ impl Standing {
             self.has_lapsed() || is_cut
         } else {
             // A silent broker stays watched when it leads no more, so that it is not elected again.
-            self.is_in_doubt() || broker.fetched.is_some() || silent_ms >= self.suspect_ms()
+            let is_asked = self.is_in_doubt() || broker.fetched.is_some() || suspicion.is_some();
+            is_asked || silent_ms >= self.suspect_ms()
         };
         is_watched.then_some(Watched { broker: *broker, silent_ms })
     }

@@ -366,7 +366,7 @@ impl ReplicaManager {
         inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Appended, ProduceRefusal> {
         // A batch with acks=all is safe, because a replaced leader cannot commit it.
-        if options.acks == 1 && self.parts.standing.awaits_hand_over() {
+        if options.acks == 1 && self.parts.standing.awaits_metadata() {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         let result = replica.append(records, options, client, inspector);

@@ -21,8 +21,8 @@ pub struct SharedStanding {
     pub report_changed: Notify,
     /// A copy of the rules' decision, so that requests take no lock.
     is_aside: AtomicBool,
-    /// A copy of [`Standing::hand_over_offset`].
-    hand_over_offset: AtomicI64,
+    /// A copy of [`Standing::session_bounds`], for the same reason.
+    session_bounds: (AtomicI64, AtomicI64),
     registry: Arc<Registry>,
 }
 
@@ -42,8 +42,8 @@ impl SharedStanding {
         };
         let rules = Mutex::new(Standing::new(settings, registry.clock.ticks()));
         let is_aside = AtomicBool::new(false);
-        let hand_over_offset = AtomicI64::new(-1);
-        Self { rules, report_changed: Notify::new(), is_aside, hand_over_offset, registry }
+        let session_bounds = (AtomicI64::new(i64::MAX), AtomicI64::new(-1));
+        Self { rules, report_changed: Notify::new(), is_aside, session_bounds, registry }
     }
 
     /// Returns the monotonic time for the rules.
@@ -69,13 +69,20 @@ impl SharedStanding {
     pub fn heartbeat_answered(&self, sent: Millis, answer: &BrokerHeartbeatResponse) {
         let mut rules = self.rules.lock();
         rules.heartbeat_answered(sent, self.now(), answer);
-        self.hand_over_offset.store(rules.hand_over_offset(), Ordering::Release);
+        let (end, needed_offset) = rules.session_bounds();
+        // In this order, so that no request sees the new end with the old offset.
+        self.session_bounds.1.store(needed_offset, Ordering::Release);
+        self.session_bounds.0.store(end.0, Ordering::Release);
     }
 
-    /// True if other brokers have taken partitions over, and the image does not show which ones yet.
-    pub(crate) fn awaits_hand_over(&self) -> bool {
-        let offset = self.hand_over_offset.load(Ordering::Acquire);
-        offset >= 0 && self.registry.image().position.offset < offset
+    /// See [`Standing::awaits_metadata`]. Takes no lock during a session.
+    pub(crate) fn awaits_metadata(&self) -> bool {
+        let (end, needed_offset) = &self.session_bounds;
+        let (now, image) = (self.now(), self.registry.image());
+        let offset = image.position.offset;
+        let has_session =
+            now.0 < end.load(Ordering::Acquire) && offset >= needed_offset.load(Ordering::Acquire);
+        !has_session && image.brokers.len() > 1 && self.rules.lock().awaits_metadata(now, offset)
     }
 
     /// Publishes whether this broker steps aside. Returns the previous value.

@@ -140,6 +140,47 @@ fn ends_only_its_jobs_when_process_was_paused() {
 }
 
 #[test]
+fn awaits_metadata_only_after_a_pause_and_not_for_long() {
+    let awaits = |scene: &Scene| scene.standing.awaits_metadata(scene.now, scene.offset);
+    let mut without_quorum = Scene::cut_off(3, &[]);
+    for _ in 0..40 {
+        without_quorum.run(500);
+        assert!(!awaits(&without_quorum));
+    }
+
+    let paused = |ms| {
+        let scene = Scene::cut_off(3, &[]);
+        Scene { now: scene.now.plus(ms), ..scene }
+    };
+    assert!(!awaits(&paused(8_999)));
+    let mut scene = paused(9_000);
+    assert!(awaits(&scene));
+    scene.run(4_500);
+    assert!(!awaits(&scene), "the quorum is down, so this broker still leads");
+
+    let mut scene = Scene { grant: Some(SessionGrant { metadata_offset: 8, ..GRANT }), ..paused(20_000) };
+    scene.run(500);
+    assert!(awaits(&scene));
+    scene.offset = 8;
+    assert!(!awaits(&scene));
+}
+
+#[test]
+fn reports_successors_that_are_as_silent_as_the_leader() {
+    for (silent, reported) in [(vec![1, 2], vec![1, 2]), (vec![1], vec![1])] {
+        let mut scene = Scene { silent, ..Scene::new(3) };
+        scene.others[1].fetched = None;
+        assert!(scene.run(8_500).report().unreachable.is_empty());
+        assert_eq!(Vec::from_iter(scene.run(500).report().unreachable), reported);
+        scene.silent.clear();
+        assert!(scene.run(1_000).report().unreachable.is_empty());
+        scene.probes = 0;
+        scene.run(60_000);
+        assert_eq!(scene.probes, 0);
+    }
+}
+
+#[test]
 fn reports_former_leader_until_it_answers() {
     let mut scene = Scene { silent: vec![1], ..Scene::new(3) };
     assert!(scene.run(8_500).report().unreachable.is_empty());
