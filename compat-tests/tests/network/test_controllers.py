@@ -333,6 +333,20 @@ def test_voter_starts_when_the_leader_cannot_connect_to_it(new_cluster, kind):
 
 
 @pytest.mark.long
+def test_voter_starts_when_no_leader_has_ever_reached_it(new_cluster):
+    cluster = with_topic(new_cluster("3", hosts="ipv4", quorum="dynamic"))
+    voter, *others = cluster.controllers
+    voter.terminate()
+    for node in others:
+        cluster.network.reject(node.number, voter.number, voter.controller_port)
+        node.kill()
+    for node in others:
+        node.begin()
+    voter.start()
+    view.until_whole(cluster, TOPIC, 3)
+
+
+@pytest.mark.long
 def test_replaces_a_polled_leader_when_it_dies(new_cluster):
     cluster = with_topic(new_cluster("3", hosts="ipv4"))
     lost = block_leader(cluster, "drop")

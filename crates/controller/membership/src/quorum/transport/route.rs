@@ -128,14 +128,21 @@ impl Member {
 
     /// Returns the encoded messages for the response to a poll of the process with this directory id.
     pub(super) fn answer_poll(&self, sender: &Inner, directory: Uuid) -> Vec<Bytes> {
-        // A leader that has restarted cannot know in another way that this process was replaced.
-        if *self.directory.lock() != Some(directory) {
+        let answered = *self.directory.lock();
+        if answered.or_else(|| self.recorded_directory(sender)) != Some(directory) {
             return Vec::new();
         }
         self.backlog.lock().polled();
         let (messages, encoded) = gather(None, &mut self.polled.lock());
         self.finish(sender, &messages, true);
         encoded
+    }
+
+    /// Returns the voter's directory id from the metadata log. A static quorum records none, so only an answer
+    /// at the voter's address tells its process from one that it has replaced.
+    fn recorded_directory(&self, sender: &Inner) -> Option<Uuid> {
+        let quorum = Some(sender.quorum.get()?.quorum()).filter(|quorum| quorum.kraft_version > 0)?;
+        Some(quorum.voters.iter().find(|voter| Some(voter.id) == node_of(self.raft_id))?.directory_id)
     }
 
     /// Drops the messages that wait for a poll, after the member has answered an own request.
