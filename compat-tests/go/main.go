@@ -3,6 +3,7 @@
 // With `transactional.id` and `output`, it copies the records in transactions, and aborts every second one.
 // With `share.acknowledgement.mode`, it is the share consumer of share.go.
 // With `application`, it runs the applications of ordinary.go.
+// With `administrator`, it runs the commands of administrator.go.
 package main
 
 import (
@@ -28,6 +29,10 @@ func main() {
 	}
 	if config["application"] != "" {
 		ordinary(topic, config)
+		return
+	}
+	if config["administrator"] != "" {
+		administer(strings.Split(topic, ","), config)
 		return
 	}
 	commands := bufio.NewScanner(os.Stdin)

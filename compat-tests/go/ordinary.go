@@ -3,10 +3,12 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -17,7 +19,14 @@ import (
 
 const ordinaryPartitions = 3
 
+// headers are those of every record.
+var headers []kgo.RecordHeader
+
 func ordinary(topic string, config map[string]string) {
+	if size, err := strconv.Atoi(config["padding"]); err == nil {
+		headers = []kgo.RecordHeader{{Key: "padding", Value: make([]byte, size)}}
+		rand.Read(headers[0].Value)
+	}
 	ending, end := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	start := func(name string, work func(context.Context, *kgo.Client, string), options ...kgo.Opt) {
@@ -31,7 +40,11 @@ func ordinary(topic string, config map[string]string) {
 	}
 	toTopic := kgo.DefaultProduceTopic(topic)
 	byHand := kgo.RecordPartitioner(kgo.ManualPartitioner())
-	start("franz-go-producer", produceRecords, toTopic, byHand)
+	producer := []kgo.Opt{toTopic, byHand}
+	if config["acks"] == "1" {
+		producer = append(producer, kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite())
+	}
+	start("franz-go-producer", produceRecords, producer...)
 	start("franz-go-transactions", commitRecords, toTopic, byHand, kgo.TransactionalID("franz-go-transactions"))
 	start("franz-go-consumer", readRecords, kgo.ConsumeTopics(topic), kgo.ConsumerGroup("franz-go-consumer"))
 	_, _ = io.ReadAll(os.Stdin)
@@ -98,7 +111,7 @@ func readRecords(ending context.Context, client *kgo.Client, name string) {
 func newRecords(name string) (records []*kgo.Record) {
 	for index := range int32(ordinaryPartitions) {
 		value := fmt.Appendf(nil, "%s %d %d", name, index, time.Now().UnixMilli())
-		records = append(records, &kgo.Record{Partition: index, Value: value})
+		records = append(records, &kgo.Record{Partition: index, Value: value, Headers: headers})
 	}
 	return records
 }

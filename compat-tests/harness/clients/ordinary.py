@@ -6,7 +6,9 @@ never replaces its client. So an application that works again shows that its cli
 
 Each client has a program: this module, java/client/Ordinary.java and go/ordinary.go.
 
-- The arguments are a topic with three partitions, `bootstrap.servers=...` and `application=CLIENT`.
+- The arguments are a topic with three partitions, `bootstrap.servers=...` and `application=CLIENT`. With `acks=1`,
+  the producers without transactions use that setting. With `padding=N`, each record has a header of N random bytes.
+  Java also takes `metadata.cluster.check.enable`.
 - A producer sends a record to each partition four times a second, and a transactional one once a second. A value is
   `APPLICATION PARTITION MILLISECONDS`. The application never sends a value again, although its client may.
 - The program prints the lines `acked VALUE`, `read VALUE` and `error APPLICATION TEXT`. It ends with its input.
@@ -40,8 +42,8 @@ def _now_ms() -> int:
 class Applications:
     """The running programs and their reports so far. Use: `with Applications(...) as applications:`."""
 
-    def __init__(self, bootstrap: str, topic: str):
-        self._arguments = [topic, f"bootstrap.servers={bootstrap}"]
+    def __init__(self, bootstrap: str, topic: str, *options: str):
+        self._arguments = [topic, f"bootstrap.servers={bootstrap}", *options]
         #: The name under which new reports are filed.
         self.phase = "start"
         self.reports: list[Report] = []
@@ -113,14 +115,16 @@ class Applications:
 class _Program:
     """The applications with librdkafka."""
 
-    def __init__(self, topic: str, bootstrap: str):
+    def __init__(self, topic: str, arguments: dict[str, str]):
         self._topic = topic
-        self._config = {"bootstrap.servers": bootstrap}
+        self._config = {"bootstrap.servers": arguments["bootstrap.servers"]}
+        self._acks = {"acks": arguments["acks"]} if "acks" in arguments else {}
+        self._headers = {"padding": os.urandom(int(arguments["padding"]))} if "padding" in arguments else {}
         self._ending = threading.Event()
 
     def run(self) -> None:
         threads = [
-            threading.Thread(target=self._produce, args=("librdkafka-producer", {})),
+            threading.Thread(target=self._produce, args=("librdkafka-producer", self._acks)),
             threading.Thread(target=self._produce, args=("librdkafka-acks-1", {"acks": 1})),
             threading.Thread(target=self._transact, args=("librdkafka-transactions",)),
             threading.Thread(target=self._consume, args=("librdkafka-consumer",)),
@@ -137,7 +141,7 @@ class _Program:
     def _send(self, client: Producer, name: str, **options) -> list[str]:
         values = [f"{name} {partition} {_now_ms()}" for partition in range(PARTITIONS)]
         for partition, value in enumerate(values):
-            client.produce(self._topic, value, partition=partition, **options)
+            client.produce(self._topic, value, partition=partition, headers=self._headers, **options)
         return values
 
     def _produce(self, name: str, config: dict) -> None:
@@ -189,4 +193,4 @@ class _Program:
 
 
 if __name__ == "__main__":
-    _Program(sys.argv[1], sys.argv[2].removeprefix("bootstrap.servers=")).run()
+    _Program(sys.argv[1], dict(pair.split("=", 1) for pair in sys.argv[2:])).run()

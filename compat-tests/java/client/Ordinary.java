@@ -1,13 +1,18 @@
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Properties;
+import java.util.Random;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.errors.TimeoutException;
+import org.apache.kafka.common.header.Header;
+import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -16,17 +21,25 @@ public final class Ordinary {
     private static final int PARTITIONS = 3;
 
     private final String topic;
-    private final String bootstrap;
+    private final Map<String, Object> common = new HashMap<>();
+    private final String acks;
+    private final List<Header> headers;
     private volatile boolean isEnding;
 
-    private Ordinary(String topic, String bootstrap) {
+    private Ordinary(String topic, Properties arguments) {
         this.topic = topic;
-        this.bootstrap = bootstrap;
+        for (String key : List.of("bootstrap.servers", "metadata.cluster.check.enable"))
+            if (arguments.containsKey(key))
+                common.put(key, arguments.get(key));
+        acks = arguments.getProperty("acks");
+        var padding = new byte[Integer.parseInt(arguments.getProperty("padding", "0"))];
+        new Random().nextBytes(padding);
+        headers = padding.length == 0 ? List.of() : List.of(new RecordHeader("padding", padding));
     }
 
     public static void main(String[] args) throws Exception {
         var config = Check.properties(Arrays.copyOfRange(args, 1, args.length));
-        var program = new Ordinary(args[0], config.getProperty("bootstrap.servers"));
+        var program = new Ordinary(args[0], config);
         new Thread(() -> program.produce("java-producer")).start();
         new Thread(() -> program.transact("java-transactions")).start();
         new Thread(() -> program.consume("java-consumer")).start();
@@ -35,7 +48,7 @@ public final class Ordinary {
     }
 
     private void produce(String name) {
-        try (var producer = producer(Map.of("bootstrap.servers", bootstrap))) {
+        try (var producer = producer(acks == null ? Map.of() : Map.of("acks", acks))) {
             while (runsAfter(250))
                 for (var record : records(name))
                     succeeds(name, () -> producer.send(record, (place, error) -> {
@@ -48,7 +61,7 @@ public final class Ordinary {
     }
 
     private void transact(String name) {
-        try (var producer = producer(Map.of("bootstrap.servers", bootstrap, "transactional.id", name))) {
+        try (var producer = producer(Map.of("transactional.id", name))) {
             succeeds(name, producer::initTransactions);
             while (runsAfter(1000)) {
                 var records = records(name);
@@ -65,7 +78,7 @@ public final class Ordinary {
     }
 
     private void consume(String name) {
-        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", name, "auto.offset.reset", "earliest");
+        var config = configWith(Map.of("group.id", name, "auto.offset.reset", "earliest"));
         try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(topic));
             Runnable poll = () -> consumer.poll(Duration.ofMillis(200)).forEach(record -> System.out.println("read " + record.value()));
@@ -75,13 +88,19 @@ public final class Ordinary {
         }
     }
 
-    private static KafkaProducer<String, String> producer(Map<String, Object> config) {
-        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+    private Map<String, Object> configWith(Map<String, Object> own) {
+        var config = new HashMap<>(common);
+        config.putAll(own);
+        return config;
+    }
+
+    private KafkaProducer<String, String> producer(Map<String, Object> own) {
+        return new KafkaProducer<>(configWith(own), new StringSerializer(), new StringSerializer());
     }
 
     private List<ProducerRecord<String, String>> records(String name) {
         return IntStream.range(0, PARTITIONS)
-            .mapToObj(index -> new ProducerRecord<String, String>(topic, index, null, name + " " + index + " " + System.currentTimeMillis()))
+            .mapToObj(index -> new ProducerRecord<String, String>(topic, index, null, name + " " + index + " " + System.currentTimeMillis(), headers))
             .toList();
     }
 

@@ -1,27 +1,41 @@
 """librdkafka, Java and franz-go recover from the errors and disconnects that only Ottla causes (docs/client-errors.md).
 
 Each test causes the real fault, waits until each client has met it, and ends it. The same clients must then work again.
+Many tests put a tap between the clients and the brokers, which shows the errors that each client gets.
 """
 
 import itertools
 import json
 import re
+import threading
+import time
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack, closing
 
 import pytest
 
+from harness import settings, tiering
 from harness.checks import harm
 from harness.clients import rdkafka, writes
+from harness.clients.administrator import Administrator
+from harness.clients.member import CLIENTS
 from harness.clients.ordinary import PARTITIONS, Applications
+from harness.clients.worker import Worker
 from harness.disks import rot
 from harness.disks.client import error_in
 from harness.disks.numbers import FIVE_PER_SEGMENT
 from harness.disks.watched import HANGS, IS_FULL
-from harness.nodes import view
+from harness.nodes import acls, view
 from harness.nodes.cluster import Cluster, Node
+from harness.restores import BACKUPS
+from harness.stores import s3
+from harness.stores.proxy import Fault
 from harness.waiting import until
-from harness.wire import raw, requests
+from harness.wire import raw, requests, slow_readers
 from harness.wire.connection import Connection, Request
+from harness.wire.groups import Client
+from harness.wire.share import SHARE_SESSION_LIMIT_REACHED, ShareGroup
+from harness.wire.tap import CLOSED, RESET, SOURCE, Call, Tap
 
 pytestmark = [
     pytest.mark.long,
@@ -31,22 +45,38 @@ pytestmark = [
 
 TOPIC = "t"
 BROKER_LOGGERS = 8
-COORDINATOR_LOAD_IN_PROGRESS, NOT_ENOUGH_REPLICAS = 14, 19
+NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS = 6, 7, 14
+NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS_AFTER_APPEND, REBOOTSTRAP_REQUIRED = 19, 20, 129
+#: A silent broker stays in the cluster and in the ISR.
+PATIENT = {"broker.session.timeout.ms": "600000", "replica.lag.time.max.ms": "600000"}
 #: The default client ids of the three clients.
 CLIENT_IDS = ["rdkafka", "(producer|consumer)-.*", "kgo"]
 #: A fault may outlast a client's timeout, and only idempotent producers promise to write each record once.
 TOLERATED = re.compile(r".* errors|(.*-consumer|librdkafka-producer|librdkafka-acks-1) duplicates")
 
 
+@pytest.fixture
+def new_taps():
+    """Puts a tap in front of each broker of a cluster that has not started yet."""
+    with ExitStack() as taps:
+        yield lambda cluster: [taps.enter_context(closing(Tap(node))) for node in cluster.brokers]
+
+
 def start(cluster: Cluster, config: dict[str, str] | None = None) -> Node:
     """Starts the cluster, and returns its first broker. That broker leads all partitions. All log their requests."""
-    replicas = [node.number for node in cluster.start().brokers]
-    for topic in ("__consumer_offsets", "__transaction_state"):
-        writes.create(cluster, topic, [replicas], {"cleanup.policy": "compact"})
-    writes.create(cluster, TOPIC, [replicas] * PARTITIONS, config)
+    replicas = [node.number for node in cluster.brokers]
+    start_with(cluster, replicas, replicas, [replicas] * PARTITIONS, config)
     for node in cluster.brokers:
         log_requests(node)
     return cluster.brokers[0]
+
+
+def start_with(cluster: Cluster, offsets: list[int], transactions: list[int], topic: list[list[int]], config=None):
+    """Starts the cluster with these replicas of the two internal topics and of each partition of the topic."""
+    cluster.start()
+    writes.create(cluster, "__consumer_offsets", [offsets], {"cleanup.policy": "compact"})
+    writes.create(cluster, "__transaction_state", [transactions], {"cleanup.policy": "compact"})
+    writes.create(cluster, TOPIC, topic, config)
 
 
 def log_requests(node: Node) -> None:
@@ -71,6 +101,12 @@ def until_answered(node: Node, *apis: str) -> None:
     until(f"responses to {apis} for each client", is_answered)
 
 
+def until_met(tap: Tap, outcome: int | str, *apis: str, clients: Iterable[str] = CLIENTS) -> None:
+    """Waits until each client has had this error or disconnect in a request of one of these APIs."""
+    for client in clients:
+        until(f"{client} to get {outcome} for {apis}", lambda: client in tap.clients_with(outcome, *apis))
+
+
 def assert_recovered(cluster: Cluster, applications: Applications, may_lose: Iterable[str] = ()) -> None:
     """Fails unless all applications work, no record is lost, and no idempotent producer has written one twice."""
     applications.until_working()
@@ -82,11 +118,12 @@ def assert_recovered(cluster: Cluster, applications: Applications, may_lose: Ite
     assert {name for name in counts if not TOLERATED.fullmatch(name)} <= {f"{name} lost" for name in may_lose}
 
 
-def write_old_records(node: Node, count: int) -> None:
-    """Writes batches of one record to the first partition. Five of them fill a small segment."""
+def write_old_records(node: Node, count: int, partition: int = 0) -> None:
+    """Writes batches of one record. Five of them fill a small segment."""
     with Connection(node) as connection:
         for number in range(count):
-            assert raw.produce_v8(connection, TOPIC, raw.build_batch([b"old 0 %0194d" % number]))[0] == 0
+            batch = raw.build_batch([b"old %d %0194d" % (partition, number)])
+            assert raw.produce_v8(connection, TOPIC, batch, partition=partition)[0] == 0
 
 
 @pytest.mark.root("mounts a file system")
@@ -203,3 +240,310 @@ def test_clients_recover_when_memory_is_free_again(new_cluster):
             assert all(name.endswith(("-producer", "-acks-1")) for name in working), working
             connection.ask("DeleteGroups", 1, {"GroupsNames": [f"old-{number}" for number in range(groups)]})
             assert_recovered(cluster, applications)
+
+
+def limit_connections(node: Node, limit: int | None) -> None:
+    value = None if limit is None else f"{SOURCE}:{limit}"
+    view.configure(node, view.BROKER_CONFIGS, "", {"max.connections.per.ip.overrides": value})
+
+
+def limit_connection_rate(node: Node, limit: int | None) -> None:
+    change = {"Key": "connection_creation_rate", "Value": limit or 0, "Remove": limit is None}
+    entry = {"Entity": [{"EntityType": "ip", "EntityName": SOURCE}], "Ops": [change]}
+    with Connection(node) as connection:
+        assert error_in(connection.ask("AlterClientQuotas", 1, {"Entries": [entry]})) == 0
+
+
+@pytest.mark.parametrize("limit", [limit_connections, limit_connection_rate], ids=["count", "rate"])
+def test_clients_recover_when_their_address_is_at_its_limit(new_cluster, new_taps, limit):
+    cluster = new(new_cluster, "1+1")
+    [tap] = new_taps(cluster)
+    node = start(cluster)
+    with Applications(tap.bootstrap, TOPIC) as applications:
+        applications.until_working()
+        limit(node, 1)
+
+        def are_reset() -> bool:
+            tap.disconnect()
+            # A connection beyond the rate waits up to a second for its reset.
+            time.sleep(2)
+            return tap.clients_with(RESET, "ApiVersions") == set(CLIENTS)
+
+        until("a reset for each client", are_reset)
+        limit(node, None)
+        assert_recovered(cluster, applications)
+
+
+def test_clients_recover_when_an_unused_connection_is_reset(new_cluster, new_taps):
+    cluster = new(new_cluster, "1+1", {"connections.max.idle.ms": "3000"})
+    [tap] = new_taps(cluster)
+    start(cluster)
+    with Applications(tap.bootstrap, TOPIC) as applications:
+        applications.until_working()
+        # Every client sends a request as soon as it has connected, so the network must lose that request.
+        tap.on_request = lambda call: 0
+        tap.disconnect()
+        until_met(tap, RESET, "ApiVersions")
+        tap.heal()
+        assert_recovered(cluster, applications)
+
+
+def test_clients_recover_when_a_stalled_upload_is_closed(new_cluster, new_taps):
+    memory = dict.fromkeys(("queued.max.request.bytes", "socket.request.max.bytes"), str(2 << 20))
+    cluster = new(new_cluster, "1+1", memory)
+    [tap] = new_taps(cluster)
+    node = start(cluster)
+    stalled: dict[tuple[str, str | None], Call] = {}
+
+    def stall_once(call: Call) -> int | None:
+        """Holds back the last byte of one request of each client, and of each transactional producer."""
+        if call.request.api != "Produce":
+            return None
+        return -1 if stalled.setdefault((call.client, call.request.body["TransactionalId"]), call) is call else None
+
+    # Only requests of over 16 KiB hold memory while they arrive.
+    with Applications(tap.bootstrap, TOPIC, "padding=20000") as applications:
+        applications.until_working()
+        tap.on_request = stall_once
+        until("the stalled uploads", lambda: len(stalled) == 2 * len(CLIENTS))
+        with ExitStack() as others:
+            # These uploads stall too, and most of them wait for memory.
+            for _ in range(100):
+                others.enter_context(Connection(node)).write((400_000).to_bytes(4) + bytes(100_000))
+            until_met(tap, CLOSED, "Produce")
+            applications.until_working()
+        assert re.search(rf"with {SOURCE}:\d+: its request has stalled", node.log)
+        assert_recovered(cluster, applications)
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+def test_admin_recovers_when_an_unread_response_is_closed(new_cluster, new_taps, client):
+    cluster = new(new_cluster, "1+1", slow_readers.properties(budget=1 << 20))
+    [tap] = new_taps(cluster)
+    node = start(cluster)
+    topics = [one["ResourceName"] for one in slow_readers.large_request(node).body["Resources"]]
+
+    def stall_once(call: Call) -> None:
+        if call.request.api == "DescribeConfigs":
+            tap.heal()
+            until("the close", lambda: f"{SOURCE}:{call.port}: memory for responses is low" in node.log)
+
+    tap.on_response = stall_once
+    with Administrator(tap.bootstrap, topics, client) as administrator:
+        administrator.send("describe")
+        until_met(tap, CLOSED, "DescribeConfigs", clients=[client])
+        if administrator.answer() != "ok":
+            assert client != "java", "Java repeats the request by itself"
+            administrator.send("describe")
+            assert administrator.answer() == "ok"
+
+
+@pytest.mark.xdist_group("s3")
+def test_admins_recover_when_a_revocation_is_backed_up(new_cluster, new_taps, proxy, unique):
+    store = tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster"))
+    cluster = new(new_cluster, "1", store | BACKUPS | acls.PROPERTIES | {"super.users": "User:ANONYMOUS"})
+    [tap] = new_taps(cluster)
+    node = start(cluster)
+    tiering.offloaded(node, "input")
+    with ExitStack() as stack:
+        grants = [acls.acl("read", "topic", client) for client in CLIENTS]
+        assert error_in(stack.enter_context(Connection(node)).ask("CreateAcls", 3, {"Creations": grants})) == 0
+        administrators = [stack.enter_context(Administrator(tap.bootstrap, [client], client)) for client in CLIENTS]
+
+        def revoke() -> list[str]:
+            for administrator in administrators:
+                administrator.send("revoke")
+            return [administrator.answer() for administrator in administrators]
+
+        with proxy.faulty(Fault.REFUSE, lambda request: request.method == "PUT"):
+            answers = dict(zip(CLIENTS, revoke()))
+            assert tap.clients_with(REQUEST_TIMED_OUT, "DeleteAcls") >= {"librdkafka", "java"}, answers
+            # franz-go reports a timeout of its own, because it gives up before the broker answers.
+            assert "ok" not in answers.values(), answers
+        until("the revocations", lambda: set(revoke()) == {"ok"})
+
+
+def test_clients_recover_when_the_bucket_answers_again(new_cluster, new_taps, tmp_path):
+    store = tmp_path / "store"
+    cluster = new(new_cluster, "1+1", tiering.properties(store))
+    [tap] = new_taps(cluster)
+    node = start(cluster, {"remote.storage.enable": "true"})
+    with Applications(tap.bootstrap, TOPIC) as applications:
+        applications.until_working()
+        node.kill()
+        with tiering.outage(store):
+            node.start()
+            until("the wait for the bucket", lambda: "until its log is compared with the bucket" in node.log)
+            tap.outcomes.clear()
+            until_met(tap, NOT_LEADER_OR_FOLLOWER, "Produce")
+            until_met(tap, NOT_LEADER_OR_FOLLOWER, "Fetch", "OffsetForLeaderEpoch")
+        assert_recovered(cluster, applications)
+
+
+def test_workers_recover_when_other_share_sessions_end(new_cluster, new_taps, request):
+    cluster = new(new_cluster, "1+1", {"ottla.memory.bytes": str(64 << 20)})
+    [tap] = new_taps(cluster)
+    admin = Client(cluster.start().brokers[0])
+    admin.create(TOPIC, 1)
+    groups = [ShareGroup(admin, client) for client in CLIENTS]
+    groups[0].write(TOPIC)
+    # This budget has room for 4096 partitions, and those of a session need not exist.
+    greedy = ShareGroup(admin, "greedy").session(TOPIC, indexes=range(4096))
+    assert greedy.fetch()["ErrorCode"] == 0
+    workers = [Worker(tap.bootstrap, name, TOPIC, name, share_acknowledgement_mode="implicit") for name in CLIENTS]
+    for worker in workers:
+        request.addfinalizer(worker.kill)
+    until_met(tap, SHARE_SESSION_LIMIT_REACHED, "ShareFetch")
+    assert not any(worker.deliveries for worker in workers)
+    greedy.connection.close()
+    until("the record", lambda: all(worker.deliveries for worker in workers))
+    assert not any(worker.errors for worker in workers)
+
+
+def test_clients_recover_when_a_repeated_batch_is_synced(new_cluster, new_taps):
+    cluster = new(new_cluster, "1+3", PATIENT | {"ottla.acks.all.fsync": "always"})
+    old_tap, new_tap, silent_tap = new_taps(cluster)
+    silent_tap.close()
+    start(cluster)
+    old, _, silent = cluster.brokers
+    unanswered: set[str] = set()
+    has_crashed = threading.Event()
+
+    def lose(call: Call) -> None:
+        # The other producers of librdkafka are not idempotent.
+        if call.request.api == "Produce" and (call.client != "librdkafka" or call.request.body["TransactionalId"]):
+            unanswered.add(call.client)
+            has_crashed.wait(settings.PATIENCE)
+            raise ConnectionError
+
+    with Applications(f"{old_tap.bootstrap},{new_tap.bootstrap}", TOPIC) as applications:
+        applications.until_working()
+        old_tap.on_response = lose
+        until("a lost response for each client", lambda: unanswered == set(CLIENTS))
+        # The fetch of a later record tells the followers that the batches are committed.
+        for partition in range(PARTITIONS):
+            write_old_records(old, 1, partition)
+        silent.pause()
+        old.kill()
+        old_tap.close()
+        has_crashed.set()
+        until_met(new_tap, NOT_ENOUGH_REPLICAS_AFTER_APPEND, "Produce")
+        silent.resume()
+        assert_recovered(cluster, applications, may_lose=["librdkafka-acks-1"])
+
+
+@pytest.mark.root("each node has its own network namespace")
+def test_clients_recover_when_a_hand_over_refuses_acks_1(new_cluster, new_taps):
+    cluster = new(new_cluster, "1+3", hosts="ipv4")
+    taps = new_taps(cluster)
+    # The broker remains the leader of the applications' topic, so it has no other reason for the error.
+    start_with(cluster, [3, 4], [3, 4], [[2]] * PARTITIONS, {"min.insync.replicas": "1"})
+    # The new leaders of so many partitions do not fit into a small packet, so the broker does not learn of them.
+    writes.create(cluster, "handed-over", [[2, 3, 4]] * 40)
+    controller, node, *_ = cluster.nodes.values()
+    with Applications(",".join(tap.bootstrap for tap in taps), TOPIC, "acks=1") as applications:
+        applications.until_working()
+        taps[0].outcomes.clear()
+        cluster.network.drop_large(node.number)
+        with Connection(node) as connection:
+            connection.send(requests.produce(8, "handed-over", raw.build_batch([bytes(5000)]), Acks=-1))
+        until_met(taps[0], NOT_LEADER_OR_FOLLOWER, "Produce")
+        assert f"followers cannot reach broker {node.number}" in controller.log
+        cluster.network.heal()
+        assert_recovered(cluster, applications)
+
+
+def test_clients_recover_when_a_pause_refuses_acks_1(new_cluster, new_taps):
+    # The only broker of a cluster has no successor, so it would refuse nothing.
+    cluster = new(new_cluster, "1+2")
+    tap, _ = new_taps(cluster)
+    node = start(cluster)
+    with Applications(tap.bootstrap, TOPIC, "acks=1") as applications:
+        applications.until_working()
+        # Without a controller, the broker remains the leader, so it has no other reason for the error.
+        cluster.nodes[1].pause()
+        node.pause()
+        # The broker's session ends after 9 seconds.
+        time.sleep(10)
+        tap.outcomes.clear()
+        node.resume()
+        until_met(tap, NOT_LEADER_OR_FOLLOWER, "Produce")
+        cluster.nodes[1].resume()
+        assert_recovered(cluster, applications)
+
+
+@pytest.mark.root("each node has its own network namespace")
+def test_clients_recover_when_coordinator_learns_a_partition(new_cluster, new_taps):
+    """librdkafka adds partitions to its transactions by itself, and gets Kafka's errors for that."""
+    cluster = new(new_cluster, "1+2", PATIENT, hosts="ipv4")
+    tap, outdated_tap = new_taps(cluster)
+    start_with(cluster, [2], [3], [[2]] * (PARTITIONS - 1))
+    controller, leader, coordinator = cluster.nodes.values()
+    with Connection(coordinator) as connection:
+        init = Request("InitProducerId", 1, {"TransactionalId": "first", "TransactionTimeoutMs": 1000})
+        until("the transaction coordinator", lambda: error_in(connection.ask(*init)) == 0)
+
+    def hide_metadata(call: Call) -> None:
+        if call.request.api == "Metadata":
+            raise ConnectionError
+
+    # Clients that saw the outdated metadata would not write to the new partition.
+    outdated_tap.on_request = hide_metadata
+    cluster.network.drop(controller.number, coordinator.number)
+    with Connection(leader) as connection:
+        grown = {"Name": TOPIC, "Count": PARTITIONS, "Assignments": [{"BrokerIds": [leader.number]}]}
+        assert error_in(connection.ask("CreatePartitions", 3, {"Topics": [grown], "TimeoutMs": 30_000})) == 0
+    until("the new partition", lambda: len(view.partitions_by(leader, TOPIC)) == PARTITIONS)
+    with Applications(tap.bootstrap, TOPIC) as applications:
+        until_met(tap, NOT_ENOUGH_REPLICAS, "Produce", clients=["java", "franz-go"])
+        cluster.network.heal()
+        until("the coordinator's metadata", lambda: len(view.partitions_by(coordinator, TOPIC)) == PARTITIONS)
+        outdated_tap.heal()
+        assert_recovered(cluster, applications)
+
+
+def test_consumers_recover_when_their_offsets_are_confirmed(new_cluster, new_taps):
+    cluster = new(new_cluster, "1+2", PATIENT)
+    tap, follower_tap = new_taps(cluster)
+    follower_tap.close()
+    start_with(cluster, [2, 3], [2], [[2]] * PARTITIONS)
+    follower = cluster.nodes[3]
+    joined: set[str] = set()
+
+    def wait_for_the_pause(call: Call) -> None:
+        if call.request.api == "OffsetFetch":
+            joined.add(call.client)
+            until("the pause", lambda: follower.paused)
+
+    with Applications(tap.bootstrap, TOPIC) as applications:
+        applications.until_working()
+        applications.stop()
+        # A group cannot form without the follower, so the pause must begin after the joins.
+        tap.on_request = wait_for_the_pause
+        applications.start()
+        until("each consumer to ask for its offsets", lambda: joined == set(CLIENTS))
+        follower.pause()
+        until_met(tap, COORDINATOR_LOAD_IN_PROGRESS, "OffsetFetch")
+        tap.heal()
+        follower.resume()
+        assert_recovered(cluster, applications)
+    reads = [(one.application, one.text) for one in applications.reports if one.kind == "read"]
+    assert len(reads) == len(set(reads)), "a consumer has not started at its committed offset"
+
+
+@pytest.mark.parametrize("java_checks", [True, False], ids=["leader", "coordinators-too"])
+def test_clients_recover_when_an_address_is_corrected(new_cluster, new_taps, java_checks):
+    """Java 4.4.0 hangs, also on Kafka, if it notices that a coordinator's address is wrong (docs/networks.md)."""
+    cluster = new(new_cluster, "1+2")
+    tap, outdated_tap = new_taps(cluster)
+    coordinator = [2 if java_checks else 3]
+    start_with(cluster, coordinator, coordinator, [[3]] * PARTITIONS)
+    correct, outdated_tap.target = outdated_tap.target, tap.target
+    options = [] if java_checks else ["metadata.cluster.check.enable=false"]
+    checking = {"franz-go", "java"} if java_checks else {"franz-go"}
+    with Applications(tap.bootstrap, TOPIC, *options) as applications:
+        until_met(outdated_tap, REBOOTSTRAP_REQUIRED, "ApiVersions", clients=checking)
+        until_met(outdated_tap, CLOSED, "Produce", clients=set(CLIENTS) - checking)
+        assert "takes this broker for another one" in cluster.nodes[2].log
+        outdated_tap.target = correct
+        assert_recovered(cluster, applications)
