@@ -25,8 +25,16 @@ pub struct SourceLog {
     pub start: Offset,
     /// High watermark.
     pub end: Offset,
-    /// The end of the copy's last epoch. It is [`EpochEnd::UNKNOWN`] if the source does not tell.
+    /// The end of the last epoch that both logs have, after the rounds of [`next_epoch_to_ask`]. It is
+    /// [`EpochEnd::UNKNOWN`] if the source does not tell.
     pub epoch_end: EpochEnd,
+}
+
+/// Returns the epoch for another OffsetForLeaderEpoch, if the source has answered the question for `asked`
+/// with an epoch that the local log lacks. Both logs can then differ before the end of that epoch (KIP-279).
+pub fn next_epoch_to_ask(local: &CopiedLog, asked: LeaderEpoch, answer: EpochEnd) -> Option<LeaderEpoch> {
+    let ours = local.epochs.end_of(answer.epoch, local.end).epoch;
+    (0..answer.epoch.min(asked)).contains(&ours).then_some(ours)
 }
 
 /// The facts of this cluster that a cursor relies on. A change needs a new cursor.

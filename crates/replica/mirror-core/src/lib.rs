@@ -25,7 +25,7 @@ pub mod stored;
 pub mod switch;
 pub mod topics;
 
-pub use cursor::{Accepted, Cursor, SourceLog, Terms};
+pub use cursor::{Accepted, Cursor, SourceLog, Terms, next_epoch_to_ask};
 pub use messages::{Action, Alteration, Change, Consent, Query, TopicCopy, from_json, to_json};
 pub use problem::Problem;
 pub use progress::Progress;

@@ -1,5 +1,7 @@
 //! Runs cursors against a model of the source's log.
 
+use std::iter::successors;
+
 use ottla_records::BatchBuilder;
 use ottla_replica_core::LeaderEpochs;
 use proptest::prelude::*;
@@ -59,7 +61,10 @@ impl Log {
     fn copy(&mut self, source: &Self, terms: Terms) -> Result<(), Problem> {
         let local =
             CopiedLog { start: self.start, end: self.end(), epochs: self.epochs(), ..CopiedLog::default() };
-        let epoch_end = source.epochs().end_of(local.last_epoch(), source.end());
+        let answer = |epoch| source.epochs().end_of(epoch, source.end());
+        let questions =
+            successors(Some(local.last_epoch()), |it| next_epoch_to_ask(&local, *it, answer(*it)));
+        let epoch_end = answer(questions.last().expect("it has a first one"));
         let theirs = SourceLog { start: source.start, end: source.end(), epoch_end };
         let batch_at = |at| Ok(self.since(at).next().map(|it| it.header));
         let mut cursor = Cursor::align(terms, &local, &theirs, &batch_at)?;
@@ -109,6 +114,12 @@ fn offers_a_truncation_only_when_the_logs_are_related() {
     let mut unrelated = Log::default();
     unrelated.write(0, 7);
     assert_eq!(Log::of(&[0, 0]).copy(&unrelated, TERMS), Err(Problem::Differs(2)));
+}
+
+#[test]
+fn finds_the_fork_when_each_log_has_epochs_of_its_own() {
+    let problem = Log::of(&[0, 1, 3, 5]).copy(&Log::of(&[0, 2, 2, 4, 9]), TERMS);
+    assert_eq!(problem, Err(Problem::Diverged { fork: 2, end: 8, epoch: 5 }));
 }
 
 #[test]

@@ -7,11 +7,11 @@ use ottla_codec::messages::{
     OffsetForLeaderEpochRequest,
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_mirror_core::{Change, Cursor, Problem, SourceLog};
+use ottla_mirror_core::{Change, Cursor, Problem, SourceLog, next_epoch_to_ask};
 use ottla_replica_core::{CopiedLog, EpochEnd};
 use ottla_replica_manager::{CopyError, LogEnd};
 use ottla_service::block_in_place;
-use ottla_types::{ErrorCode, TopicPartition, TopicPartitionId};
+use ottla_types::{ErrorCode, LeaderEpoch, TopicPartition, TopicPartitionId};
 use tracing::warn;
 
 use super::{Fetcher, Job, position};
@@ -21,6 +21,8 @@ use crate::requests::MAX_PARTITIONS;
 const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
+/// A partition with its local log, and the epoch whose end the source must tell.
+type Question<'a> = (&'a Job, &'a CopiedLog, LeaderEpoch);
 
 impl Fetcher {
     /// Compares the partitions whose pause is over. True if there were any.
@@ -87,8 +89,27 @@ impl Fetcher {
         asked.iter().map(|(at, _)| log(at).map_err(Problem::of_code)).collect()
     }
 
-    async fn epoch_ends(&self, due: &[(Job, CopiedLog)]) -> Result<EpochEnds, Error> {
-        let request = epochs_request(due);
+    /// Returns the end of the last common epoch of each partition.
+    async fn epoch_ends<'a>(&self, due: &'a [(Job, CopiedLog)]) -> Result<EpochEnds, Error> {
+        // After a switch and a new start, the log can end with epochs that the source never had.
+        let known = |job: &Job| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
+        let mut open: Vec<_> =
+            due.iter().map(|(job, local)| (job, local, local.last_epoch().min(known(job)))).collect();
+        let mut ends = EpochEnds::new();
+        while !open.is_empty() {
+            let answers = self.ask_for_epochs(&open).await?;
+            let next = |(job, local, asked): Question<'a>| {
+                let answer = answers.get(job.led.replica.name())?.ok()?;
+                Some((job, local, next_epoch_to_ask(local, asked, answer)?))
+            };
+            open = open.into_iter().filter_map(next).collect();
+            ends.extend(answers);
+        }
+        Ok(ends)
+    }
+
+    async fn ask_for_epochs(&self, questions: &[Question<'_>]) -> Result<EpochEnds, Error> {
+        let request = epochs_request(questions);
         let (_, response) = self.source.client.once_in(2..=4, To::Node(self.leader), |_| request).await?;
         let mut ends = EpochEnds::new();
         for topic in response.topics {
@@ -134,16 +155,14 @@ impl Fetcher {
     }
 }
 
-fn epochs_request(due: &[(Job, CopiedLog)]) -> OffsetForLeaderEpochRequest {
+fn epochs_request(questions: &[Question<'_>]) -> OffsetForLeaderEpochRequest {
     let topics =
-        due.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
-            let partitions = of_topic.iter().map(|(job, local)| {
-                // After a switch and a new start, the log can end with epochs that the source never had.
-                let known = if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
+        questions.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
+            let partitions = of_topic.iter().map(|(job, _, epoch)| {
                 OffsetForLeaderPartition::default()
                     .with_partition(job.led.replica.name().partition)
                     .with_current_leader_epoch(job.source_epoch)
-                    .with_leader_epoch(local.last_epoch().min(known))
+                    .with_leader_epoch(*epoch)
             });
             let name = topic_name(&of_topic[0].0.led.replica.name().topic);
             OffsetForLeaderTopic::default().with_topic(name).with_partitions(partitions.collect())

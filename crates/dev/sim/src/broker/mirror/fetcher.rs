@@ -3,7 +3,9 @@
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
 use bytes::Bytes;
-use ottla_mirror_core::{Change, Cursor, Problem, Progress, SourceLog, Terms, stored::MirroredTopic};
+use ottla_mirror_core::{
+    Change, Cursor, Problem, Progress, SourceLog, Terms, next_epoch_to_ask, stored::MirroredTopic,
+};
 use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_core::marker;
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
@@ -95,11 +97,19 @@ impl Port {
 
     async fn align(&self, job: Job) -> Result<Cursor, Problem> {
         let local = self.with(move |broker, _| broker.replicas[&job.tp].partition.copied_log()).await;
-        let epoch = local.last_epoch().min(job.source_epoch);
-        let request = Request::EpochEnd { tp: job.source, current: job.source_epoch, epoch };
-        let epoch_end = self.ask_source(job.source_leader, request).await?;
+        let mut epoch = local.last_epoch().min(job.source_epoch);
+        let epoch_end = loop {
+            let request = Request::EpochEnd { tp: job.source, current: job.source_epoch, epoch };
+            let Reply::EpochEnd(answer) = self.ask_source(job.source_leader, request).await? else {
+                return Err(unanswered());
+            };
+            match next_epoch_to_ask(&local, epoch, answer) {
+                Some(next) => epoch = next,
+                None => break answer,
+            }
+        };
         let offsets = self.ask_source(job.source_leader, Request::Offsets(job.source)).await?;
-        let (Reply::EpochEnd(epoch_end), Reply::Offsets(start, end)) = (epoch_end, offsets) else {
+        let Reply::Offsets(start, end) = offsets else {
             return Err(unanswered());
         };
         self.with(move |broker, env| {
