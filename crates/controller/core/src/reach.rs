@@ -89,7 +89,14 @@ impl Reach {
             return None;
         }
         // Each hand-over gains a follower, so the same reports never move the leadership back.
-        let is_better = |to: &NodeId| isr.contains(to) && support(*to) >= min_isr.max(support(leader) + 1);
+        let gains = |to: NodeId| support(to) >= min_isr.max(support(leader) + 1);
+        // The leader does not probe its successors, so only the followers that are cut off can vouch for one.
+        let is_vouched_for = |to: NodeId| {
+            let mut cut_off =
+                live.iter().filter(|from| **from != to && self.is_cut(**from, leader)).peekable();
+            cut_off.peek().is_none() || cut_off.any(|from| !self.is_cut(*from, to))
+        };
+        let is_better = |to: &NodeId| isr.contains(to) && gains(*to) && is_vouched_for(*to);
         // A link is often cut in both directions, but only the follower's side has noticed.
         let rank = |to: &NodeId| (live.len() - support(*to), self.is_cut(*to, leader));
         match live.iter().copied().filter(is_better).min_by_key(rank) {
@@ -234,6 +241,11 @@ mod tests {
         assert!(!reach.is_cut_leader(1, &shrunk, 8));
         reach.report(3, [1].into());
         assert!(reach.is_cut_leader(1, &shrunk, 8));
+    }
+
+    #[test]
+    fn keeps_the_leader_when_its_successors_are_no_better() {
+        assert_eq!(reach(&[(2, 1), (3, 1), (2, 3), (3, 2)]).remedy(1, &ALL, &ALL, 2), None);
     }
 
     #[test]
