@@ -298,22 +298,26 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
 
 @pytest.mark.parametrize("acks", [-1, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize("disk", [Disk, pytest.param(LayeredDisk, marks=pytest.mark.long)], ids=["write", "sync"])
-def test_fails_only_new_requests_when_a_single_node_hangs(new_watched, disk, acks):
+def test_fails_no_write_when_a_single_node_hangs(new_watched, disk, acks):
     machines = new_watched("1", overrides=SHORT, disk=disk)
     node, client, partition = machines.nodes[1], Client(machines), HUNG[0]
     client.create("hung", [[1]])
     client.produce(partition, build_batch([b"before"]))
-    with Connection(node) as stuck:
+    write = lambda value, acks: Request("Produce", 8, produce_body({partition: build_batch([value])}, acks=acks))
+    with Connection(node) as stuck, Connection(node) as late, Connection(node) as careless:
         with machines.disks[node].frozen():
-            stuck.send(Request("Produce", 8, produce_body({partition: build_batch([b"stuck"])}, acks=acks)))
+            stuck.send(write(b"stuck", acks))
             machines.until("a line about the hung dir", lambda: HANGS in node.log)
-            for request in (requests.produce(8, "hung", build_batch([b"refused"])), requests.fetch(11, "hung")):
-                assert error_in(client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
+            late.send(write(b"late", acks))
+            careless.send(write(b"without acks", 0))
+            assert error_in(client.ask(node, *requests.fetch(11, "hung"))) == KAFKA_STORAGE_ERROR
             machines.watch(seconds=1)
-        assert error_in(stuck.response()) == 0
+        assert [error_in(connection.response()) for connection in (stuck, late)] == [0, 0]
+        # The response to a later request shows that the write has ended.
+        careless.ask("ApiVersions", 0, {})
     end = client.produce(partition, build_batch([b"after"])) + 1
     values = [record.value for record in checks.read_to(machines, client, partition, end).records]
-    assert values == [b"before", b"stuck", b"after"]
+    assert sorted(values) == [b"after", b"before", b"late", b"stuck", b"without acks"]
 
 
 @pytest.mark.parametrize("layout", ["1+3", pytest.param("3", marks=pytest.mark.long)])

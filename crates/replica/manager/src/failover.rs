@@ -15,7 +15,7 @@ pub(crate) struct Failover {
     witness: usize,
     /// Time since which that disk is known to work.
     works_since: Option<Millis>,
-    has_withdrawn: bool,
+    pub(crate) has_withdrawn: bool,
 }
 
 impl Failover {

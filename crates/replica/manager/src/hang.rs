@@ -31,7 +31,7 @@ pub enum DiskState {
     Stalls,
     /// The disk has hung, and answers again. The replicas have not applied the missed metadata yet.
     Returns,
-    /// An operation takes longer than `ottla.log.dir.hang.timeout.ms`. New requests fail at once.
+    /// An operation takes longer than `ottla.log.dir.hang.timeout.ms`. New reads fail at once.
     Hangs,
 }
 
@@ -44,6 +44,8 @@ pub(crate) struct Activity {
     turn: AtomicUsize,
     /// True if an operation has begun since the last probe.
     is_used: AtomicBool,
+    /// True while the disk hangs, and producers gain something from an error.
+    pub(crate) fails_producers: AtomicBool,
     probes: Mutex<Probes>,
     probed: Condvar,
     pub(crate) slow: Arc<SlowCalls>,

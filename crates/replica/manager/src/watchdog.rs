@@ -1,6 +1,9 @@
 //! Watches all log dirs, on a thread that never waits for a disk or for a partition.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+};
 
 use ottla_metadata::directory;
 use ottla_service::Worker;
@@ -54,17 +57,24 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover
     let state = ages.judge(before, timeout_ms);
     if state != before {
         dir.activity.set_state(state);
+        if state == DiskState::Hangs {
+            *failover = Failover::default();
+        }
     }
+    // An error lets a producer go to the new leader, or frees its connection for the other log dirs.
+    // Otherwise it would only lose the records with acks=0.
+    let helps =
+        || failover.has_withdrawn || parts.dirs.online().any(|it| it.activity.state() == DiskState::Answers);
+    dir.activity.fails_producers.store(dir.hangs() && helps(), Ordering::Release);
     match state {
         DiskState::Answers => return,
         DiskState::Returns => return dir.threads.upkeep.alarm.ring(),
         DiskState::Hangs if before != state => {
             tracing::error!(
-                "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. New requests fail until it \
-                 answers. Check the disk and the kernel's log",
+                "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. Its partitions cannot be used \
+                 until it answers. Check the disk and the kernel's log",
                 dir.path().display()
             );
-            *failover = Failover::default();
             parts.registry.each_in(dir, |replica| replica.wake_all());
             parts.registry.next_generation();
         }
