@@ -78,7 +78,7 @@ pub use deleted_topics::DeletedTopics;
 pub use handler::{Handler, IntoFrame, Reply};
 pub use metadata_log::{MetadataLogView, SnapshotPiece};
 pub(crate) use ottla_membership::{
-    Losses, controller::KRaftVersion, presence::BrokerConnections, quorum::Quorum,
+    PeerHealth, controller::KRaftVersion, presence::BrokerConnections, quorum::Quorum,
 };
 pub use quotas::Charge;
 pub use revocations::ConfirmBackup;

@@ -24,7 +24,7 @@ use ottla_share_manager::Deliveries;
 use ottla_types::{Clock, ErrorCode, NodeId};
 
 use crate::{
-    Controllers, DeletedTopics, Handler, Loggers, Losses, Quorum, RawRequest, Reply, RequestContext,
+    Controllers, DeletedTopics, Handler, Loggers, PeerHealth, Quorum, RawRequest, Reply, RequestContext,
     api::{fetch::FetchOptions, *},
     configs::own_config::{CheckFiles, OwnConfig},
     controller_request::OnController,
@@ -85,7 +85,7 @@ pub struct Services {
     /// Settings for connections to other brokers.
     pub peers: PeerOptions,
     /// Brokers that were lost recently.
-    pub losses: Arc<Losses>,
+    pub health: Arc<PeerHealth>,
     /// Names of recently deleted topics.
     pub deleted_topics: Arc<DeletedTopics>,
     /// Counters of the node.
@@ -384,7 +384,7 @@ fn lines() -> Vec<Line<Services>> {
                 Arc::new(move |topic| topic.hosted(&replicas).is_some())
             },
             controllers: s.controllers.clone(),
-            losses: s.losses.clone(),
+            health: s.health.clone(),
             deleted_topics: s.deleted_topics.clone(),
             cluster_id: wire(&s.cluster_id),
             auto_create: s.config.new_topics.auto_create_topics_enable,
@@ -402,7 +402,7 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| find_coordinator::FindCoordinator {
             image: s.image.clone(),
             controllers: s.controllers.clone(),
-            losses: s.losses.clone(),
+            health: s.health.clone(),
         }),
         line(|s| join_group::JoinGroup { coordinators: s.coordinators.clone() }),
         line(|s| heartbeat::Heartbeat { coordinators: s.coordinators.clone() }),

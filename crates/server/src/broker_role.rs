@@ -10,11 +10,10 @@ use ottla_client_metrics::Telemetry;
 use ottla_config::{BrokerConfig, MemoryPart};
 use ottla_exporter::{Broker, Leaders};
 use ottla_membership::{
-    Losses,
     controller::ActiveController,
     endpoints,
     failed_dirs::DirWatch,
-    neighbours,
+    health::neighbours,
     registration::{self, Links, Registration},
     standing::{self, StandingParts},
 };
@@ -150,9 +149,8 @@ impl BrokerRole {
         let BrokerParts { replicas, coordinators } = &self.parts;
         let dirs =
             DirWatch::new(replicas.clone(), &config, &settings, absolute(&config.dirs.metadata_log_dir));
-        let losses = Arc::new(Losses::new(image.clone()));
         let between = config.listeners.to_brokers.as_str();
-        let neighbours = neighbours::start(config.node_id, between, node.peers(), &image, &losses);
+        let neighbours = neighbours::start(config.node_id, between, node.peers(), &node.health);
         // Without the HTTP server, no page shows the metrics of clients.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
@@ -184,7 +182,7 @@ impl BrokerRole {
             producer_ids: coordinators.all.producer_ids.clone(),
             controllers,
             peers: node.peers(),
-            losses: losses.clone(),
+            health: node.health.clone(),
             deleted_topics: applier.deleted_topics.clone(),
             metrics: exporter.metrics().clone(),
             telemetry: telemetry.clone(),
@@ -235,7 +233,7 @@ impl BrokerRole {
         let standing = standing::start(StandingParts {
             replicas: replicas.clone(),
             image,
-            losses,
+            health: node.health.clone(),
             peers: node.peers(),
             quorum: controller.access().quorum.clone(),
             end_requests: listeners.request_ender(),

@@ -45,8 +45,14 @@ impl ControllerRole {
                 info!("The controller listens on {address} (listener {})", one.name());
             }
         }
-        let presence =
-            Presence::new(&config, quorum.handle.clone(), image.clone(), clock.clone(), node.peers());
+        let presence = Presence::new(
+            &config,
+            quorum.handle.clone(),
+            image.clone(),
+            clock.clone(),
+            node.peers(),
+            node.health.clone(),
+        );
         let services = ControllerServices {
             node_id: config.node_id,
             cluster_id,

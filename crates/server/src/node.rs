@@ -6,7 +6,7 @@ use ottla_backup::AccessBackup;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_exporter::Exporter;
 use ottla_http::{CheckPassword, Gate, Login, Site};
-use ottla_membership::{controller::ActiveController, network::NetworkWatch};
+use ottla_membership::{PeerHealth, controller::ActiveController, network::NetworkWatch};
 use ottla_metadata::ImageCell;
 use ottla_net::{
     Admission, BufferPool, Limits, Server,
@@ -38,6 +38,7 @@ pub(crate) struct NodeParts {
     pub(crate) exporter: Arc<Exporter>,
     pub(crate) security: Security,
     pub(crate) network: Arc<Network>,
+    pub(crate) health: Arc<PeerHealth>,
     pub(crate) network_watch: Arc<NetworkWatch>,
 }
 

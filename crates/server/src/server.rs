@@ -13,6 +13,7 @@ use ottla_config::{BrokerConfig, Loaded};
 use ottla_console::ConsoleParts;
 use ottla_exporter::{Exporter, Node, State};
 use ottla_membership::{
+    PeerHealth,
     controller::{ActiveController, ControllerAccess, follow_leader},
     controller_registration, endpoints,
     feed::{self, Feed},
@@ -153,6 +154,7 @@ impl Server {
         });
         let settings = loaded.settings.clone();
         let node = NodeParts {
+            health: Arc::new(PeerHealth::new(image.clone())),
             build,
             config,
             settings,

@@ -8,10 +8,9 @@
 //! - [`feed`]: how a broker without the controller role follows the metadata;
 //! - [`quorum`]: this node's member of the metadata quorum, and messages between controllers;
 //! - [`presence`]: how the active controller notices lost brokers;
-//! - [`neighbours`]: how brokers notice lost brokers;
 //! - [`network`]: the clocks of other nodes, and who cannot reach whom;
 //! - [`standing`]: how a broker notices that it is cut off;
-//! - [`Losses`]: delays responses that would name a lost broker, until the controller elects new leaders.
+//! - [`health`]: the table of what this node knows about the processes of other brokers.
 
 mod broker_client;
 pub mod controller;
@@ -19,19 +18,16 @@ pub mod controller_registration;
 pub mod endpoints;
 pub mod failed_dirs;
 pub mod feed;
-mod losses;
-pub mod neighbours;
+pub mod health;
 pub mod network;
 pub mod presence;
-mod probes;
 pub mod producer;
 pub mod quorum;
 pub mod registration;
 pub mod standing;
 
 pub use broker_client::broker_client;
-pub use losses::Losses;
-pub use probes::ProbedConnection;
+pub use health::{PeerHealth, ProbedConnection};
 
 /// Remedy for a node whose log dirs are formatted for another cluster than that of the controllers.
 pub const JOIN_REMEDY: &str = "To let this node join the controllers, empty its log directories and format them with \

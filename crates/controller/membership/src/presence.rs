@@ -9,8 +9,6 @@
 //!
 //! A new active controller checks all brokers, because some may have died together with its predecessor.
 
-mod ports;
-
 use std::{
     io,
     net::IpAddr,
@@ -32,7 +30,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::{debug, info};
 
-use self::ports::ReachedPorts;
+use crate::health::{PeerHealth, ports::ReachedPorts};
 
 /// Time between two checks for a new heartbeat while a broker is in doubt.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -96,10 +94,11 @@ impl Presence {
         image: Arc<ImageCell>,
         clock: Arc<dyn Clock>,
         peers: PeerOptions,
+        health: Arc<PeerHealth>,
     ) -> Arc<Self> {
         let node_id = config.node_id;
-        let ports = Arc::new(ReachedPorts::new(config.listeners.inter_broker.clone(), peers));
-        Task::start("broker-ports", ports.clone().follow(image.clone(), node_id)).detach();
+        let ports = Arc::new(ReachedPorts::new(config.listeners.inter_broker.clone(), peers, health));
+        Task::start("broker-ports", ports.clone().follow(node_id)).detach();
         let connections = Mutex::default();
         let has_proxy = AtomicBool::new(false);
         let presence = Arc::new(Self { node_id, quorum, image, clock, ports, connections, has_proxy });
@@ -158,7 +157,7 @@ impl Presence {
     /// Returns the idle connection once the broker has closed it in order. `None` after [`CHECK_INTERVAL`].
     async fn closed_by_broker(&self, suspect: Suspect) -> Option<Arc<Contact>> {
         let deadline = Instant::now() + CHECK_INTERVAL;
-        if let Some(idle) = self.ports.get(suspect.id, suspect.epoch)
+        if let Some(idle) = self.ports.get((suspect.id, suspect.epoch))
             && timeout_at(deadline, idle.lost()).await.is_ok()
             && idle.was_closed_by_peer()
         {
@@ -172,7 +171,7 @@ impl Presence {
     async fn report(&self, suspect: Suspect) {
         let Suspect { id, epoch, since, .. } = suspect;
         // If the guess is wrong, it must not be made again.
-        self.ports.forget(id, epoch);
+        self.ports.forget((id, epoch));
         if !self.is_in_doubt(suspect) {
             return;
         }

@@ -16,7 +16,7 @@ use ottla_types::{NodeId, Offset, millis};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, info, warn};
 
-use crate::{Losses, quorum::Quorum};
+use crate::{PeerHealth, quorum::Quorum};
 
 /// Longest time that a probe waits without progress. Then the next probe opens a new connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,7 +31,7 @@ pub struct StandingParts {
     /// The metadata image that this node has applied.
     pub image: Arc<ImageCell>,
     /// Knows the brokers whose processes have ended.
-    pub losses: Arc<Losses>,
+    pub health: Arc<PeerHealth>,
     /// Settings of connections to the inter-broker listener.
     pub peers: PeerOptions,
     /// The metadata quorum, if this node is a controller.
@@ -83,7 +83,7 @@ impl Driver {
         let image = self.parts.image.get();
         let responses = self.parts.replicas.leader_responses();
         let fetched = |id| responses.get(&id).copied();
-        let has_ended = |id, epoch| self.parts.losses.has_ended(id, epoch);
+        let has_ended = |id, epoch| self.parts.health.has_ended((id, epoch));
         let replicas = &self.parts.replicas;
         let node = replicas.node();
         let mut rules = replicas.standing().rules.lock();

@@ -5,7 +5,7 @@
 //! and waits for it. Kafka returns COORDINATOR_NOT_AVAILABLE instead, and the client retries.
 //!
 //! A response that names another broker waits until that broker has answered a probe. If the broker is lost,
-//! the response waits until the controller has elected new leaders (see `losses`).
+//! the response waits until the controller has elected new leaders (see `PeerHealth`).
 //!
 //! Only brokers ask for share coordinators. Their topic is `__share_group_state`, and their keys are
 //! `group:topicId:partition`.
@@ -29,7 +29,7 @@ use ottla_types::{
 
 use super::metadata;
 use crate::{
-    Authorization, Controllers, Handler, Losses, Reply, RequestContext,
+    Authorization, Controllers, Handler, PeerHealth, Reply, RequestContext,
     access::denied::denied,
     text::{MALFORMED, message, wire},
 };
@@ -44,7 +44,7 @@ const SHARE: i8 = 2;
 pub(crate) struct FindCoordinator {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) controllers: Arc<Controllers>,
-    pub(crate) losses: Arc<Losses>,
+    pub(crate) health: Arc<PeerHealth>,
 }
 
 impl Handler for FindCoordinator {
@@ -86,18 +86,18 @@ impl Handler for FindCoordinator {
         let image = self.image.get();
         let missing = topic_of(request.key_type)
             .filter(|topic| image.topic(topic).is_none() && has_valid_key(ctx.api_version, &request));
-        if missing.is_none() && !self.losses.is_in_doubt(|broker| names(&image, &request, broker)) {
+        if missing.is_none() && !self.health.is_in_doubt(|broker| names(&image, &request, broker)) {
             return Reply::Now(answer(&image, ctx, &request));
         }
         let cell = self.image.clone();
         let controllers = self.controllers.clone();
-        let losses = self.losses.clone();
+        let health = self.health.clone();
         let ctx = ctx.clone();
         Reply::later(async move {
             if let Some(topic) = missing {
                 controllers.create_internal(topic).await;
             }
-            losses.verified(|image, broker| names(image, &request, broker)).await;
+            health.verified(|image, broker| names(image, &request, broker)).await;
             answer(&cell.get(), &ctx, &request)
         })
     }

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::testing::{answer, context};
 use crate::{
-    Controllers, Handler, Losses, Reply, RequestContext,
+    Controllers, Handler, PeerHealth, Reply, RequestContext,
     api::{find_coordinator::FindCoordinator, metadata::Metadata},
 };
 
@@ -69,14 +69,14 @@ fn image(leader: NodeId, second_is_fenced: bool) -> Arc<Image> {
 
 struct Broker {
     image: Arc<ImageCell>,
-    losses: Arc<Losses>,
+    health: Arc<PeerHealth>,
     metadata: Metadata,
     coordinator: FindCoordinator,
 }
 
 fn broker() -> Broker {
     let image = Arc::new(ImageCell::new(image(2, false)));
-    let losses = Arc::new(Losses::new(image.clone()));
+    let health = Arc::new(PeerHealth::new(image.clone()));
     let access = ControllerAccess {
         node_id: 1,
         quorum: None,
@@ -94,14 +94,14 @@ fn broker() -> Broker {
             image: image.clone(),
             is_hosted: Arc::new(|_| false),
             controllers: controllers.clone(),
-            losses: losses.clone(),
+            health: health.clone(),
             deleted_topics: Arc::default(),
             cluster_id: "cluster".into(),
             auto_create: false,
         },
-        coordinator: FindCoordinator { image: image.clone(), controllers, losses: losses.clone() },
+        coordinator: FindCoordinator { image: image.clone(), controllers, health: health.clone() },
         image,
-        losses,
+        health,
     }
 }
 
@@ -131,7 +131,7 @@ fn brokers(answer: &MetadataResponse) -> Vec<i32> {
 #[tokio::test(start_paused = true)]
 async fn metadata_waits_for_a_new_leader_after_a_loss() {
     let broker = broker();
-    broker.losses.missing(2, 20);
+    broker.health.missing((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     tokio::time::sleep(MOMENT).await;
     assert!(!asked.is_finished());
@@ -142,8 +142,8 @@ async fn metadata_waits_for_a_new_leader_after_a_loss() {
     let response = timeout(MOMENT, asked).await.expect("it is decided").expect("no panic");
     assert_eq!((leader(&response), brokers(&response)), (1, vec![1, 2]));
     // The lost broker is listed for some more seconds.
-    broker.losses.gone(2, 20);
-    broker.losses.found(2, 20);
+    broker.health.gone((2, 20));
+    broker.health.found((2, 20));
     let response = answer(broker.ask(topic("foo"))).await;
     assert_eq!((leader(&response), brokers(&response)), (1, vec![1, 2]));
     tokio::time::sleep(Duration::from_secs(6)).await;
@@ -160,7 +160,7 @@ async fn run_tasks() {
 #[tokio::test(start_paused = true)]
 async fn metadata_waits_for_a_probe_of_the_leader_it_names() {
     let broker = broker();
-    let connection = broker.losses.connected(2);
+    let connection = broker.health.connected((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     connection.wait_until_needed().await;
     run_tasks().await;
@@ -182,10 +182,10 @@ async fn metadata_waits_for_a_probe_of_the_leader_it_names() {
 #[tokio::test(start_paused = true)]
 async fn metadata_names_the_new_leader_if_lost_meanwhile() {
     let broker = broker();
-    let connection = broker.losses.connected(2);
+    let connection = broker.health.connected((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     connection.wait_until_needed().await;
-    broker.losses.missing(2, 20);
+    broker.health.missing((2, 20));
     drop(connection);
     run_tasks().await;
     assert!(!asked.is_finished());
@@ -196,7 +196,7 @@ async fn metadata_names_the_new_leader_if_lost_meanwhile() {
 #[tokio::test(start_paused = true)]
 async fn metadata_waits_only_once_for_a_stalled_broker() {
     let broker = broker();
-    let connection = broker.losses.connected(2);
+    let connection = broker.health.connected((2, 20));
     let asked = tokio::spawn(answer(broker.ask(topic("foo"))));
     connection.wait_until_needed().await;
     connection.record_timeout();
@@ -209,7 +209,7 @@ async fn metadata_waits_only_once_for_a_stalled_broker() {
 #[tokio::test(start_paused = true)]
 async fn metadata_answers_when_no_controller_decides() {
     let broker = broker();
-    broker.losses.missing(2, 20);
+    broker.health.missing((2, 20));
     let began = Instant::now();
     let response = answer(broker.ask(MetadataRequest::default().with_topics(None))).await;
     assert_eq!(brokers(&response), [1, 2]);
@@ -223,7 +223,7 @@ async fn find_coordinator_waits_for_a_new_coordinator() {
     let request = || FindCoordinatorRequest::default().with_coordinator_keys(vec!["group".into()]);
     let ask = || broker.coordinator.handle(&on(api::FIND_COORDINATOR, 4), request());
     assert_eq!(answer(ask()).await.coordinators[0].node_id.0, 2);
-    broker.losses.missing(2, 20);
+    broker.health.missing((2, 20));
     let asked = tokio::spawn(answer(ask()));
     tokio::time::sleep(MOMENT).await;
     assert!(!asked.is_finished());

@@ -9,7 +9,7 @@
 //!
 //! A response that names another broker as a leader waits until that broker has answered a probe. If the
 //! broker is lost, the response waits until the controller has elected new leaders. Responses list a lost
-//! broker for some seconds. See `losses` and ADR 0011.
+//! broker for some seconds. See `PeerHealth` and ADR 0011.
 //!
 //! Versions: 0 takes an empty list for all topics, later ones null; 4 adds `allow_auto_topic_creation`; 7
 //! leader epochs (KIP-320); 8 authorized operations (KIP-430), those of the cluster up to 10; 10 topic ids
@@ -39,7 +39,7 @@ use ottla_types::{
 use uuid::Uuid;
 
 use crate::{
-    Authorization, Controllers, DeletedTopics, Handler, Losses, RawRequest, Reply, RequestContext,
+    Authorization, Controllers, DeletedTopics, Handler, PeerHealth, RawRequest, Reply, RequestContext,
     access::OMITTED,
     text::wire,
     topics::topic_ref::{TopicRef, take_refused},
@@ -60,7 +60,7 @@ pub(crate) struct Metadata {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) is_hosted: Arc<IsHosted>,
     pub(crate) controllers: Arc<Controllers>,
-    pub(crate) losses: Arc<Losses>,
+    pub(crate) health: Arc<PeerHealth>,
     pub(crate) deleted_topics: Arc<DeletedTopics>,
     pub(crate) cluster_id: StrBytes,
     /// `auto.create.topics.enable`.
@@ -100,11 +100,11 @@ impl Handler for Metadata {
         let (missing, forbidden) = creatable(ctx, missing);
         let is_deleted = |name: &Arc<str>| self.deleted_topics.contains(name, ctx.now);
         let (deleted, new): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_deleted);
-        let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), losses: self.losses.clone() };
+        let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), health: self.health.clone() };
         let controllers = self.controllers.clone();
         if new.is_empty()
             && !request.names_unlisted(&image, &*self.is_hosted)
-            && !self.losses.is_in_doubt(|broker| request.names_leader(&image, broker))
+            && !self.health.is_in_doubt(|broker| request.names_leader(&image, broker))
         {
             let answer = request.answer(&image, ctx, &cluster, &forbidden);
             controllers.create_later(deleted, ctx, CREATION_WAIT);
@@ -121,7 +121,7 @@ impl Handler for Metadata {
             // After the wait, the client gets an error that it retries.
             let is_listed = |image: &Image| !request.names_unlisted(image, &*is_hosted);
             let _ = tokio::time::timeout(CREATION_WAIT, cell.watch().until(is_listed)).await;
-            cluster.losses.verified(|image, broker| request.names_leader(image, broker)).await;
+            cluster.health.verified(|image, broker| request.names_leader(image, broker)).await;
             let answer = request.answer(&cell.get(), &ctx, &cluster, &refused);
             controllers.create_later(deleted, &ctx, CREATION_WAIT);
             answer
@@ -196,7 +196,7 @@ fn broker_response(broker: &BrokerRegistration, ctx: &RequestContext) -> Option<
 /// Parts of every response that do not come from the image.
 struct ClusterInfo {
     cluster_id: StrBytes,
-    losses: Arc<Losses>,
+    health: Arc<PeerHealth>,
 }
 
 /// A request, without the differences between versions.
@@ -281,7 +281,7 @@ impl Wanted {
             Some(asked) => asked.iter().map(|asked| self.find(image, ctx, asked, refused)).collect(),
         };
         topics.extend(self.hidden.iter().cloned());
-        let listed = |broker: &&Arc<BrokerRegistration>| cluster.losses.is_listed(broker);
+        let listed = |broker: &&Arc<BrokerRegistration>| cluster.health.is_listed(broker);
         let mut brokers: Vec<_> =
             image.brokers.values().filter(listed).filter_map(|broker| broker_response(broker, ctx)).collect();
         if brokers.is_empty() {

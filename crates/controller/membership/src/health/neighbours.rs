@@ -1,7 +1,7 @@
 //! Watches the other brokers, over one connection to each.
 //!
 //! A process that ends closes its connections, so this broker notices at once that another one was killed.
-//! Clients' requests for the new leaders then wait for the controller's decision (see [`Losses`]). Requests
+//! Clients' requests for the new leaders then wait for the controller's decision. Requests
 //! may also come before this broker has noticed the loss. So they first wait until the other broker has
 //! answered a probe over this connection.
 //!
@@ -9,25 +9,16 @@
 //! process that hangs, or that the network cuts off, closes no connection. Such a broker is fenced when its
 //! session expires.
 
-use std::{
-    collections::HashMap,
-    io::ErrorKind,
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{io::ErrorKind, pin::pin, sync::Arc, time::Duration};
 
-use ottla_metadata::{BrokerRegistration, Endpoint, Image, ImageCell};
+use ottla_metadata::{BrokerRegistration, Endpoint};
 use ottla_net::peer::{Contact, PeerError, PeerId, PeerOptions, contact};
 use ottla_service::Task;
 use ottla_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use crate::{Losses, ProbedConnection};
+use super::{PeerHealth, ProbedConnection, Process};
 
 /// Timeout for connecting.
 const SETUP: Duration = Duration::from_secs(5);
@@ -45,101 +36,43 @@ const SHORT: Duration = Duration::from_secs(1);
 
 /// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
 /// `peers` has the settings of the connections to it.
-pub fn start(
-    node_id: NodeId,
-    listener: &str,
-    peers: PeerOptions,
-    image: &Arc<ImageCell>,
-    losses: &Arc<Losses>,
-) -> Task {
-    let listener = listener.into();
-    let losses = losses.clone();
-    let mut watcher = Watcher { node_id, listener, peers, losses, watched: HashMap::new() };
-    let mut watch = image.watch();
+pub fn start(node_id: NodeId, listener: &str, peers: PeerOptions, health: &Arc<PeerHealth>) -> Task {
+    let (listener, health) = (listener.to_owned(), health.clone());
     Task::start("neighbours", async move {
-        loop {
-            watcher.update(&watch.get());
-            watch.changed().await;
-        }
+        let start = |broker: &Arc<BrokerRegistration>| {
+            let at = broker.listener(&listener)?.clone();
+            let watched =
+                Watched { health: health.clone(), process: (broker.id, broker.epoch), is_connected: false };
+            Some(Task::start("neighbour-connection", keep_connected(watched, at, peers.clone())))
+        };
+        health.watch_brokers(node_id, start).await;
     })
 }
 
-/// The watched brokers.
-struct Watcher {
-    node_id: NodeId,
-    listener: Arc<str>,
-    peers: PeerOptions,
-    losses: Arc<Losses>,
-    watched: HashMap<NodeId, Watched>,
-}
-
+/// A broker that a task watches. The task itself must end the loss, because an aborted task runs until its
+/// next wait, and may report the loss again.
 struct Watched {
-    epoch: i64,
-    at: Endpoint,
-    connected: Arc<AtomicBool>,
-    _task: Task,
+    health: Arc<PeerHealth>,
+    process: Process,
+    is_connected: bool,
 }
 
-impl Watcher {
-    /// Follows the image: ends the tasks of brokers that are gone, and starts tasks for new ones.
-    fn update(&mut self, image: &Image) {
-        let Self { listener, losses, watched, .. } = self;
-        watched.retain(|id, known| {
-            let now = image.broker(*id).filter(|now| now.epoch == known.epoch);
-            if now.is_some_and(|now| !now.fenced && now.listener(listener) == Some(&known.at)) {
-                return true;
-            }
-            // Answers may still list a broker that refuses connections, because clients notice at once that
-            // it is gone. Answers must not list a broker that hangs, because clients would wait for it.
-            if now.is_some_and(|now| now.fenced) && !known.connected.load(Ordering::Acquire) {
-                losses.gone(*id, known.epoch);
-            }
-            false
-        });
-        for broker in image.alive_brokers().filter(|broker| broker.id != self.node_id) {
-            if !self.watched.contains_key(&broker.id)
-                && let Some(watched) = self.watch_broker(broker)
-            {
-                self.watched.insert(broker.id, watched);
-            }
-        }
-    }
-
-    fn watch_broker(&self, broker: &BrokerRegistration) -> Option<Watched> {
-        let at = broker.listener(&self.listener)?.clone();
-        let connected = Arc::new(AtomicBool::new(false));
-        let start = (broker.id, broker.epoch);
-        let peers = self.peers.clone();
-        let watching = keep_connected(start, at.clone(), peers, connected.clone(), self.losses.clone());
-        let task = Task::start("neighbour-connection", watching);
-        Some(Watched { epoch: broker.epoch, at, connected, _task: task })
-    }
-}
-
-/// Ends the reported loss of a broker when its task ends. The watcher cannot do that, because an aborted task
-/// runs until its next wait, and may report the loss again.
-struct LossGuard<'a> {
-    losses: &'a Losses,
-    id: NodeId,
-    epoch: i64,
-}
-
-impl Drop for LossGuard<'_> {
+impl Drop for Watched {
     fn drop(&mut self) {
-        self.losses.found(self.id, self.epoch);
+        let (id, epoch) = self.process;
+        let is_fenced = self.health.image.load().broker(id).is_some_and(|it| it.epoch == epoch && it.fenced);
+        // Responses may still list a broker that refuses connections, because clients notice at once that it
+        // is gone. They must not list a broker that hangs, because clients would wait for it.
+        if is_fenced && !self.is_connected {
+            self.health.gone(self.process);
+        }
+        self.health.found(self.process);
     }
 }
 
-/// Keeps a connection to a broker and reports to `losses` when it is lost.
-async fn keep_connected(
-    start: (NodeId, i64),
-    at: Endpoint,
-    peers: PeerOptions,
-    connected: Arc<AtomicBool>,
-    losses: Arc<Losses>,
-) {
-    let (id, epoch) = start;
-    let _guard = LossGuard { losses: &losses, id, epoch };
+/// Keeps a connection to a broker, and notes when it is lost.
+async fn keep_connected(mut watched: Watched, at: Endpoint, peers: PeerOptions) {
+    let (health, process @ (id, _)) = (watched.health.clone(), watched.process);
     let mut short = 0;
     // True if the broker has closed a connection in order, and has not answered since.
     let mut has_closed = false;
@@ -147,23 +80,23 @@ async fn keep_connected(
         match contact(Some(PeerId::Broker(id)), &at.host, at.port, SETUP, &peers).await {
             Ok(mut contact) => {
                 let since = Instant::now();
-                connected.store(true, Ordering::Release);
-                let connection = losses.connected(id);
+                watched.is_connected = true;
+                let connection = health.connected(process);
                 let alive = || {
                     has_closed = false;
-                    losses.found(id, epoch);
+                    health.found(process);
                 };
                 let end = probe_until_end(&mut contact, &connection, alive).await;
                 has_closed |= contact.was_closed_by_peer();
                 // Call this before `connection` is dropped. The requests that wait for a probe then see the
                 // loss, and wait for the controller's decision.
                 match &end {
-                    End::Lost => losses.missing(id, epoch),
-                    End::Refused(_) => losses.found(id, epoch),
+                    End::Lost => health.missing(process),
+                    End::Refused(_) => health.found(process),
                     End::Expired | End::WrongNode => {}
                 }
                 drop(connection);
-                connected.store(false, Ordering::Release);
+                watched.is_connected = false;
                 if let End::Refused(why) = end {
                     debug!("Broker {id} is alive, but does not accept this broker: {why}");
                     sleep(SLOW_PROBE).await;
@@ -178,10 +111,8 @@ async fn keep_connected(
             }
             // No process listens, or the process is ending.
             Err(e) if matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
-                losses.missing(id, epoch);
-                if has_closed {
-                    losses.ended(start);
-                }
+                health.missing(process);
+                health.update(process, |it| it.has_ended |= has_closed);
             }
             Err(e) => debug!("Broker {id} cannot be reached: {e}"),
         }
@@ -246,8 +177,12 @@ async fn probe(contact: &mut Contact, connection: &ProbedConnection) -> Result<b
 
 #[cfg(test)]
 mod tests {
-    use std::{io, sync::atomic::AtomicUsize};
+    use std::{
+        io,
+        sync::atomic::{AtomicUsize, Ordering},
+    };
 
+    use ottla_metadata::{Image, ImageCell};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::{TcpListener, TcpStream},
@@ -326,55 +261,55 @@ mod tests {
         stream.write_all(&answer).await
     }
 
-    fn watch(port: u16) -> (Arc<ImageCell>, Arc<Losses>, Task) {
+    fn watch(port: u16) -> (Arc<ImageCell>, Arc<PeerHealth>, Task) {
         let cell = Arc::new(ImageCell::new(image(port, false)));
-        let losses = Arc::new(Losses::new(cell.clone()));
-        let watching = start(1, "PLAINTEXT", PeerOptions::default(), &cell, &losses);
-        (cell, losses, watching)
+        let health = Arc::new(PeerHealth::new(cell.clone()));
+        let watching = start(1, "PLAINTEXT", PeerOptions::default(), &health);
+        (cell, health, watching)
     }
 
     #[tokio::test]
     async fn reports_a_killed_broker_until_it_is_fenced() {
         let process = Process::start().await;
         let port = process.port;
-        let (cell, losses, _watching) = watch(port);
+        let (cell, health, _watching) = watch(port);
         until("probed", || process.probes() > 0).await;
-        assert!(!losses.is_missing(2, 20));
+        assert!(!health.holds((2, 20), |it| it.missing.is_some()));
         process.kill().await;
-        until("missing", || losses.is_missing(2, 20)).await;
+        until("missing", || health.holds((2, 20), |it| it.missing.is_some())).await;
         cell.publish(image(port, true));
-        until("fenced", || !losses.is_missing(2, 20)).await;
-        assert!(losses.has_just_gone(2, 20));
+        until("fenced", || !health.holds((2, 20), |it| it.missing.is_some())).await;
+        assert!(health.holds((2, 20), |it| it.has_just_gone()));
     }
 
     #[tokio::test]
     async fn forgets_the_loss_when_its_task_ends() {
         let process = Process::start().await;
-        let (_cell, losses, watching) = watch(process.port);
+        let (_cell, health, watching) = watch(process.port);
         until("probed", || process.probes() > 0).await;
         process.kill().await;
-        until("missing", || losses.is_missing(2, 20)).await;
+        until("missing", || health.holds((2, 20), |it| it.missing.is_some())).await;
         drop(watching);
-        until("forgotten", || !losses.is_missing(2, 20)).await;
+        until("forgotten", || !health.holds((2, 20), |it| it.missing.is_some())).await;
     }
 
     #[tokio::test]
     async fn finds_a_broker_again_after_it_closed_a_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let (_cell, losses, _watching) = watch(listener.local_addr().expect("bound").port());
+        let (_cell, health, _watching) = watch(listener.local_addr().expect("bound").port());
         let (first, _) = listener.accept().await.expect("a connection");
         drop(first);
-        until("missing", || losses.is_missing(2, 20)).await;
+        until("missing", || health.holds((2, 20), |it| it.missing.is_some())).await;
         let (mut second, _) = listener.accept().await.expect("a second connection");
-        assert!(losses.is_missing(2, 20), "the process may be ending");
+        assert!(health.holds((2, 20), |it| it.missing.is_some()), "the process may be ending");
         answer_probe(&mut second).await.expect("a probe");
-        until("found", || !losses.is_missing(2, 20)).await;
+        until("found", || !health.holds((2, 20), |it| it.missing.is_some())).await;
     }
 
     #[tokio::test]
     async fn requests_wait_for_a_slow_broker_only_once() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let (_cell, losses, _watching) = watch(listener.local_addr().expect("bound").port());
+        let (_cell, health, _watching) = watch(listener.local_addr().expect("bound").port());
         let (mut stream, _) = listener.accept().await.expect("a connection");
         stream.readable().await.expect("a probe");
         sleep(3 * PROBE).await;
@@ -382,9 +317,9 @@ mod tests {
         sleep(PROBE).await;
         answer_probe(&mut stream).await.expect("a late answer");
         stream.readable().await.expect("another probe, though no request waits");
-        assert!(!losses.is_in_doubt(|id| id == 2));
+        assert!(!health.is_in_doubt(|id| id == 2));
         tokio::spawn(async move { while answer_probe(&mut stream).await.is_ok() {} });
-        until("fast again", || losses.is_in_doubt(|id| id == 2)).await;
+        until("fast again", || health.is_in_doubt(|id| id == 2)).await;
     }
 
     #[tokio::test]
@@ -392,12 +327,15 @@ mod tests {
         // The operating system accepts the connection, but no process reads from it.
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("bound").port();
-        let (cell, losses, watching) = watch(port);
+        let (cell, health, watching) = watch(port);
         let (held, _) = listener.accept().await.expect("a connection");
         held.readable().await.expect("a probe");
         cell.publish(image(port, true));
         tokio::task::yield_now().await;
-        assert!(!losses.is_missing(2, 20) && !losses.has_just_gone(2, 20));
+        assert!(
+            !health.holds((2, 20), |it| it.missing.is_some())
+                && !health.holds((2, 20), |it| it.has_just_gone())
+        );
         drop(watching);
     }
 }

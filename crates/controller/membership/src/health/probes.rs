@@ -4,17 +4,18 @@
 //! order. A client may therefore ask a surviving broker for the new leader before that broker has noticed the
 //! loss. So a response that names another broker as a leader waits until that broker has answered a probe.
 //! Only a probe that was sent after the request arrived counts. A dead broker does not answer. Its connection
-//! closes, and the request then waits for the controller's decision (see `losses`).
+//! closes, and the request then waits for the controller's decision (see `responses`).
 //!
 //! Requests share probes: each of the other brokers, the neighbours, has at most one probe in flight. If a
 //! neighbour does not answer in time, requests no longer wait for it, until it answers in time again. So a
 //! paused or distant broker delays only the first requests.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use ottla_types::NodeId;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+
+use super::{PeerHealth, Process};
 
 /// The probes of one connection, numbered from 1.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,31 +57,35 @@ impl Count {
     }
 }
 
-/// Probes of all neighbours that this broker is connected to.
-#[derive(Debug, Default)]
-pub(crate) struct Probes(Mutex<HashMap<NodeId, Arc<Line>>>);
-
 /// State of the connection to one neighbour.
 #[derive(Debug, Default)]
-struct Line {
+pub(super) struct Line {
     count: watch::Sender<Count>,
     wanted: Notify,
 }
 
-/// Probes that a request waits for.
-pub(crate) struct Pending(Vec<(watch::Receiver<Count>, u64)>);
-
-impl Probes {
-    /// True if a request that names these brokers has to wait for a probe.
-    pub(crate) fn are_needed(&self, mut names: impl FnMut(NodeId) -> bool) -> bool {
-        self.0.lock().iter().any(|(id, line)| !line.is_overdue() && names(*id))
+impl PeerHealth {
+    /// Adds a connection to another broker, over which probes can be sent.
+    pub fn connected(self: &Arc<Self>, process: Process) -> ProbedConnection {
+        let line = Arc::<Line>::default();
+        self.update(process, |health| health.probes = Some(line.clone()));
+        ProbedConnection { health: self.clone(), process, line }
     }
 
-    /// Asks for a probe of each neighbour that `names` returns true for.
-    pub(crate) fn want(&self, mut names: impl FnMut(NodeId) -> bool) -> Pending {
-        let lines = self.0.lock();
-        let asked = lines.iter().filter(|(id, line)| !line.is_overdue() && names(**id));
-        Pending(asked.map(|(_, line)| line.want()).collect())
+    /// Returns the connections whose probes a response must wait for, if it `names` these brokers.
+    pub(super) fn lines(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<Line>> {
+        let table = self.table.lock();
+        let lines = table.iter().filter_map(|((id, _), health)| Some((*id, health.probes.as_ref()?)));
+        lines.filter(|(id, line)| !line.is_overdue() && names(*id)).map(|(_, line)| line.clone()).collect()
+    }
+}
+
+/// Sends a probe over each line. Waits until each is answered or overdue, or its connection is lost.
+pub(super) async fn probe_all(lines: Vec<Arc<Line>>) {
+    let wanted: Vec<_> = lines.iter().map(|line| line.want()).collect();
+    for (mut count, probe) in wanted {
+        // A lost connection is overdue, and `lines` keeps the sender alive.
+        let _ = count.wait_for(|count| count.is_over(probe)).await;
     }
 }
 
@@ -101,32 +106,15 @@ impl Line {
     }
 }
 
-impl Pending {
-    /// Waits until every probe is answered or overdue, or its connection is lost.
-    pub(crate) async fn over(self) {
-        for (mut count, probe) in self.0 {
-            // An error means that the connection is lost.
-            let _ = count.wait_for(|count| count.is_over(probe)).await;
-        }
-    }
-}
-
 /// A connection to a neighbour that answers probes. Drop this value when the connection is lost, after
-/// `Losses::missing`.
-#[derive(Debug)]
+/// [`PeerHealth::missing`].
 pub struct ProbedConnection {
-    probes: Arc<Probes>,
-    id: NodeId,
+    health: Arc<PeerHealth>,
+    process: Process,
     line: Arc<Line>,
 }
 
 impl ProbedConnection {
-    pub(crate) fn new(probes: Arc<Probes>, id: NodeId) -> Self {
-        let line = Arc::<Line>::default();
-        probes.0.lock().insert(id, line.clone());
-        Self { probes, id, line }
-    }
-
     /// Waits until a request needs a probe. The caller must then send one.
     pub async fn wait_until_needed(&self) {
         loop {
@@ -157,11 +145,8 @@ impl ProbedConnection {
 impl Drop for ProbedConnection {
     fn drop(&mut self) {
         self.record_timeout();
-        let mut lines = self.probes.0.lock();
-        // A connection to the restarted broker may have replaced this entry.
-        if lines.get(&self.id).is_some_and(|line| Arc::ptr_eq(line, &self.line)) {
-            lines.remove(&self.id);
-        }
+        // A connection to the broker's new address may have replaced this one.
+        self.health.update(self.process, |it| _ = it.probes.take_if(|line| Arc::ptr_eq(line, &self.line)));
     }
 }
 
