@@ -107,6 +107,26 @@ def test_keeps_the_leader_when_new_connections_are_slow(new_cluster):
 @hosts
 @pytest.mark.long
 @pytest.mark.timeout(300)
+def test_keeps_the_leader_when_all_handshakes_are_too_slow(new_cluster):
+    """Each connection between brokers takes 12 s, which is more than a session timeout. The topic is the first one, so
+    its followers have no connection yet. Any other leader would be just as hard to reach."""
+    cluster = new_cluster("1+3", hosts="ipv4", overrides={"min.insync.replicas": "2"})
+    sidecars = [Sidecar(cluster.network, node.number, (node.port, 6)) for node in cluster.brokers]
+    writes.create(cluster.start(), "t", [[2, 3, 4]])
+    until("a write", lambda: writes.accepts(cluster.nodes[2], "t", 0) or state(cluster).epoch > 0)
+    # A report can still name the leader after the first write.
+    time.sleep(12)
+    assert "followers cannot reach broker" not in cluster.nodes[1].log
+    assert state(cluster).epoch == 0
+    view.until_whole(cluster, "t", 1)
+    assert writes.accepts(cluster.nodes[2], "t", 0)
+    for sidecar in sidecars:
+        sidecar.stop()
+
+
+@hosts
+@pytest.mark.long
+@pytest.mark.timeout(300)
 def test_replicates_when_connections_outlast_a_session(new_cluster):
     """With so few replicas, no other leader could help. The follower's second attempt may take 20 s."""
     cluster = new_cluster("1+2", hosts="ipv4", overrides={"min.insync.replicas": "2"})
