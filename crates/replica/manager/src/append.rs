@@ -232,10 +232,7 @@ impl Replica {
         let (validated, unless_stored) = self.inspect(records, &settings, options, wall, inspector)?;
         let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
         let mut facts = BatchInfo::from(validated.header());
-        // Coordinators name their leader epoch, and must never wait for a hung disk.
-        let is_producer = options.origin.is_client() && options.leader_epoch.is_none();
-        let may_fail = || !is_producer || self.place().dir.activity.fails_producers.load(Ordering::Acquire);
-        if self.place().dir.is_offline() || (self.place().dir.hangs() && may_fail()) {
+        if self.is_offline() {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
         // Tiered storage must note a copy, before it can free the disk.
@@ -245,8 +242,7 @@ impl Replica {
         }
         let now = self.clock.ticks();
         let bytes = validated.batch.bytes.len();
-        let gives_up = || self.has_reached(DiskState::Hangs) && may_fail();
-        let written = self.in_turn_unless(gives_up, |owned| {
+        let written = self.in_turn_unless(DiskState::Hangs, |owned| {
             if options.leader_epoch.is_some_and(|epoch| owned.partition.leads() != Some(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }

@@ -193,14 +193,11 @@ impl Replica {
         if self.is_offline() {
             return Err(CopyError::Disk);
         }
-        let changed = self.in_turn_unless(
-            || self.has_reached(DiskState::Hangs),
-            |owned| {
-                let mut effects = Effects::default();
-                let result = change(owned, &mut effects);
-                (result, self.publish(owned, &effects))
-            },
-        );
+        let changed = self.in_turn_unless(DiskState::Hangs, |owned| {
+            let mut effects = Effects::default();
+            let result = change(owned, &mut effects);
+            (result, self.publish(owned, &effects))
+        });
         let (result, wakeup) = changed.ok_or(CopyError::Disk)?;
         self.wake(wakeup);
         result

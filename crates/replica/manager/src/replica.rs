@@ -227,6 +227,13 @@ impl Replica {
         dir.is_offline() || dir.hangs()
     }
 
+    /// True if the log's disk hangs, and a producer gains nothing from an error. Its batch should then wait.
+    #[must_use]
+    pub fn awaits_disk(&self) -> bool {
+        let dir = &self.place().dir;
+        dir.hangs() && !dir.is_offline() && !dir.activity.fails_producers.load(Ordering::Acquire)
+    }
+
     /// True if the replica has lost records that were on disk, and has not fetched them again yet.
     #[must_use]
     pub fn has_lost_records(&self) -> bool {

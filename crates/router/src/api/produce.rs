@@ -60,7 +60,7 @@ use tracing::debug;
 
 pub use self::schemas::SchemaChecks;
 use self::{
-    schemas::Postponed,
+    postponed::Postponed,
     transaction::{Joined, Joining, adds_partitions},
 };
 use crate::{
@@ -72,6 +72,7 @@ use crate::{
     topics::topic_ref::{TopicRef, take_refused},
 };
 
+mod postponed;
 mod protected;
 mod schemas;
 mod transaction;
@@ -103,7 +104,7 @@ struct Appender {
 struct Appending<'a> {
     handler: &'a Appender,
     ctx: &'a RequestContext,
-    /// The result of the wait for schemas. `None` before it.
+    /// The result of the wait of postponed batches. `None` before it.
     waited: Option<Result<(), String>>,
     written: Written,
 }
@@ -337,8 +338,7 @@ impl Appending<'_> {
                     .with_log_start_offset(appended.log_start)
             }
             Err(refusal) if refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED => {
-                let rules = hosted.and_then(|hosted| hosted.partition(index)?.schema_validation());
-                self.written.postponed.refuses |= rules.is_some_and(|rules| rules.refuses);
+                self.written.postponed.replicas.extend(hosted.and_then(|it| it.partition(index)).cloned());
                 self.written.postponed.batches.push((place, partition));
                 failed(index, refusal.code)
             }
@@ -474,6 +474,12 @@ impl Appending<'_> {
             leader_epoch: None,
         };
         self.append_checked(replica, records, &options).map_err(|refusal| {
+            if refusal.code == ErrorCode::KAFKA_STORAGE_ERROR
+                && self.waited.is_none()
+                && replica.awaits_disk()
+            {
+                return ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED);
+            }
             // A partition can need a verification that it did not need when the request came, as after an
             // election. The producer has made no mistake then, and its retry is verified.
             let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE

@@ -22,7 +22,7 @@ impl Replica {
 
     /// Same as [`with`](Self::with). Returns `None` instead of waiting while the disk is in `state` or worse.
     pub(crate) fn with_unless<T>(&self, state: DiskState, f: impl FnOnce(&mut Owned) -> T) -> Option<T> {
-        self.in_turn_unless(|| self.has_reached(state), |owned| f(owned))
+        self.in_turn_unless(state, |owned| f(owned))
     }
 
     /// Same as [`with`](Self::with), for callers of [`beside_readers`](Self::beside_readers).
@@ -31,13 +31,13 @@ impl Replica {
         writers::writing_to(self.address(), || f(&mut self.owned.lock()))
     }
 
-    /// Same as [`in_turn`](Self::in_turn). Returns `None` instead of waiting once the caller `gives_up`.
+    /// Same as [`with_unless`](Self::with_unless), for callers of [`beside_readers`](Self::beside_readers).
     pub(crate) fn in_turn_unless<T>(
         &self,
-        gives_up: impl Fn() -> bool,
+        state: DiskState,
         f: impl FnOnce(&mut Locked<'_>) -> T,
     ) -> Option<T> {
-        let _turn = blocking::lock_unless(&self.turn, gives_up)?;
+        let _turn = blocking::lock_unless(&self.turn, || self.has_reached(state))?;
         Some(writers::writing_to(self.address(), || f(&mut self.owned.lock())))
     }
 
@@ -80,7 +80,7 @@ impl Replica {
     }
 
     /// True if the disk is in `state` or worse. The watchdog probes a disk for which somebody waits.
-    pub(crate) fn has_reached(&self, state: DiskState) -> bool {
+    fn has_reached(&self, state: DiskState) -> bool {
         self.place().dir.activity.note_use();
         self.disk_state() >= state
     }

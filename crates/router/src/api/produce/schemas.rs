@@ -7,15 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_codec::messages::produce_request::PartitionProduceData;
 use ottla_config::{Creator, SchemaValidation};
-use ottla_net::blocking::TimeSlice;
 use ottla_records::validate::Inspector;
 use ottla_replica_manager::{AppendOptions, Appended, ProduceRefusal, Replica};
-use ottla_types::{ErrorCode, TopicId};
+use ottla_types::ErrorCode;
 
-use super::{Appender, Appending, Written, uses_ids};
-use crate::{RequestContext, topics::topic_ref::TopicRef};
+use super::{Appender, Appending};
 
 /// Checks batches against the schemas of the registry.
 pub trait SchemaChecks: Send + Sync {
@@ -35,15 +32,6 @@ pub trait SchemaChecks: Send + Sync {
 
     /// Waits until this broker knows all registered schemas. `refuses` is false if the topics only count.
     fn wait(&self, refuses: bool) -> BoxFuture<'static, Result<(), String>>;
-}
-
-/// The batches of a request that wait for schemas.
-#[derive(Default)]
-pub(super) struct Postponed {
-    /// Each batch with the positions of its topic and partition in the response.
-    pub(super) batches: Vec<((usize, usize), PartitionProduceData)>,
-    /// True if one of their topics refuses invalid records.
-    pub(super) refuses: bool,
 }
 
 impl Appending<'_> {
@@ -69,26 +57,5 @@ impl Appending<'_> {
         schemas.check(&client, replica, &rules, records.len(), self.waited.as_ref(), &|inspector| {
             replicas.append_for(Some(&client), replica, records, options, Some(inspector))
         })
-    }
-}
-
-impl Appender {
-    /// Waits for the schemas, and appends the postponed batches.
-    pub(super) async fn resume(&self, ctx: &RequestContext, mut written: Written) -> Written {
-        let Postponed { batches, refuses } = std::mem::take(&mut written.postponed);
-        if batches.is_empty() {
-            return written;
-        }
-        let waited = Some(self.schemas.wait(refuses).await);
-        let mut appending = Appending { handler: self, ctx, waited, written };
-        TimeSlice::begin().for_each(batches, |(place, partition)| {
-            let topic = &appending.written.response.responses[place.0];
-            let id = TopicId(topic.topic_id);
-            let name = topic.name.clone();
-            let hosted = TopicRef::new(uses_ids(ctx.api_version), id, &name).hosted(&self.replicas);
-            let response = appending.respond(hosted.as_deref(), (id, &name), partition, place);
-            appending.written.response.responses[place.0].partition_responses[place.1] = response;
-        });
-        appending.finish()
     }
 }

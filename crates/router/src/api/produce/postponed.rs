@@ -1,0 +1,53 @@
+//! Batches that wait before their append: for a schema that this broker does not know yet, or for a hung disk
+//! that no other broker can replace. They hold no thread meanwhile, and are tried only once more.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_codec::messages::produce_request::PartitionProduceData;
+use ottla_net::blocking::TimeSlice;
+use ottla_replica_manager::Replica;
+use ottla_types::TopicId;
+use tokio::time::{Instant, sleep};
+
+use super::{Appender, Appending, Written, uses_ids};
+use crate::{RequestContext, topics::topic_ref::TopicRef};
+
+/// Time between two looks at a hung disk.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The postponed batches of a request.
+#[derive(Default)]
+pub(super) struct Postponed {
+    /// Each batch with the positions of its topic and partition in the response.
+    pub(super) batches: Vec<((usize, usize), PartitionProduceData)>,
+    /// The replicas of these batches.
+    pub(super) replicas: Vec<Arc<Replica>>,
+}
+
+impl Appender {
+    /// Waits for the disks and the schemas, and appends the postponed batches.
+    pub(super) async fn resume(&self, ctx: &RequestContext, mut written: Written) -> Written {
+        let Postponed { batches, replicas } = std::mem::take(&mut written.postponed);
+        if batches.is_empty() {
+            return written;
+        }
+        let began = Instant::now();
+        while replicas.iter().any(|it| it.awaits_disk()) && began.elapsed() < written.timeout {
+            sleep(DISK_CHECK_INTERVAL).await;
+        }
+        let waited = match replicas.iter().filter_map(|it| Some(it.schema_validation()?.refuses)).max() {
+            Some(refuses) => Some(self.schemas.wait(refuses).await),
+            None => Some(Ok(())),
+        };
+        let mut appending = Appending { handler: self, ctx, waited, written };
+        TimeSlice::begin().for_each(batches, |(place, partition)| {
+            let topic = &appending.written.response.responses[place.0];
+            let id = TopicId(topic.topic_id);
+            let name = topic.name.clone();
+            let hosted = TopicRef::new(uses_ids(ctx.api_version), id, &name).hosted(&self.replicas);
+            let response = appending.respond(hosted.as_deref(), (id, &name), partition, place);
+            appending.written.response.responses[place.0].partition_responses[place.1] = response;
+        });
+        appending.finish()
+    }
+}
