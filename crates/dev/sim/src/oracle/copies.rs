@@ -8,7 +8,7 @@ use ottla_groups::Record;
 use ottla_replica_core::Marker;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, partition::History, wrong};
+use super::{Disks, Oracle, Violation, compaction::has_removed, partition::History, wrong};
 use crate::{
     log::{Batch, Entry, Log, Payload},
     mirroring::{MirrorEvent, is_mirrored},
@@ -187,17 +187,17 @@ impl Oracle {
         history.map_or(0, |it| if is_possible { it.unclean.epochs.len() } else { 0 })
     }
 
-    /// Returns the last of the [`commits`](Self::commits), unless an allowed loss has taken a later one after
-    /// a compaction. The group may then have no offset at all.
-    pub(crate) fn last_commit(&self, index: i32) -> Option<(u64, Offset)> {
+    /// Returns the last of the [`commits`](Self::commits), unless compaction has removed it from a log. An
+    /// allowed loss has then taken the commit that replaced it, and the group may have no offset at all.
+    pub(crate) fn last_commit(&self, index: i32, disks: &Disks<'_>) -> Option<(u64, Offset)> {
         let last = self.commits(index).pop()?;
-        let present = self.committed_batches(OFFSETS_TOPIC, 0);
-        let history = self.partitions.get(&self.id_of(OFFSETS_TOPIC, 0))?;
-        let mut later = history.batches.iter().skip_while(|it| it.content != last.0);
-        let has_lost_later = later.any(|it| {
-            offsets_in(it, index).next().is_some() && present.iter().all(|p| p.content != it.content)
-        });
-        (self.compacted == 0 || !has_lost_later).then_some(last)
+        let tp = self.id_of(OFFSETS_TOPIC, 0);
+        let batch = self.committed_batches(OFFSETS_TOPIC, 0).into_iter().find(|it| it.content == last.0)?;
+        let record = (batch.facts.base_offset, batch.entry(batch.facts.base_offset)?);
+        let replicas = &self.image.partition_by_id(tp.topic, tp.partition)?.replicas;
+        let is_removed =
+            replicas.iter().filter_map(|it| disks.log(*it, tp)).any(|log| has_removed(log, record));
+        (!is_removed || !self.partitions.get(&tp)?.unclean.has_lost()).then_some(last)
     }
 
     /// Returns the commits of the only group in a partition, in the order of their records. Each has the

@@ -44,6 +44,8 @@ struct Election {
     has_skipped: bool,
     /// True if the topic or the operator has asked for this election, or for such an earlier one.
     has_consent: bool,
+    /// True if all records of the winner were deleted. It may get others from the bucket before it leads.
+    was_empty: bool,
 }
 
 /// The effects of unclean elections on one partition.
@@ -121,12 +123,12 @@ impl History {
     }
 
     /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
-    fn beats(&self, other: &Log, is_member: bool, winner: &Log) -> bool {
+    fn beats(&self, other: &Log, is_member: bool, (winner, was_empty): (&Log, bool)) -> bool {
         // A report has only the last epochs, which may not reach back to the end of the winner's log.
         let from = other.start().max(winner.end() - 1);
         let later_epochs =
             other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
-        let has_records = winner.start() < winner.end();
+        let has_records = !was_empty && winner.start() < winner.end();
         let is_visible = match other.loss {
             Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
             _ if !is_member && has_records && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
@@ -340,7 +342,9 @@ impl Oracle {
             if !election.allowed && !has_remote_gap && kept < history.end() {
                 let beats = |other: &&NodeId| {
                     let is_member = election.members.contains(other);
-                    disks.log(**other, tp).is_some_and(|other| history.beats(other, is_member, log))
+                    disks
+                        .log(**other, tp)
+                        .is_some_and(|other| history.beats(other, is_member, (log, election.was_empty)))
                 };
                 if let Some(other) = election.due.iter().find(beats) {
                     let what =
@@ -483,7 +487,17 @@ impl Oracle {
             let has_consent =
                 is_asked(Risk::EndOfWait) || unclean.awaited.iter().any(|earlier| earlier.has_consent);
             let epoch = after.leader_epoch;
-            unclean.awaited.push(Election { epoch, allowed, due, members, has_skipped, has_consent });
+            let winner = disks.log(after.leader, *tp).filter(|log| log.loss.is_none());
+            let was_empty = winner.is_some_and(|log| log.start() == log.end());
+            unclean.awaited.push(Election {
+                epoch,
+                allowed,
+                due,
+                members,
+                has_skipped,
+                has_consent,
+                was_empty,
+            });
             self.recoveries += usize::from(!allowed);
         }
     }

@@ -63,10 +63,13 @@ pub(super) struct Promise {
 
 impl Promise {
     pub(super) fn of(worlds: &[World], standby: usize) -> Self {
-        let source = &worlds[1 - standby].oracle;
+        let (source, disks) = (&worlds[1 - standby].oracle, worlds[1 - standby].disks());
         Self {
             batches: partitions().map(|name| (name, committed(source, name))).collect(),
-            commits: partitions().filter(|it| it.0 == INPUT).map(|it| source.last_commit(it.1)).collect(),
+            commits: partitions()
+                .filter(|it| it.0 == INPUT)
+                .map(|it| source.last_commit(it.1, &disks))
+                .collect(),
             losses: losses(&worlds[standby].oracle),
             has_offsets: true,
         }
