@@ -8,6 +8,7 @@ import pytest
 from harness import settings
 from harness.clients import rdkafka, writes
 from harness.disks.machines import CAUGHT_UP
+from harness.nodes.broker import cluster_id
 from harness.nodes import view, voters
 from harness.nodes.cluster import Cluster, Node
 from harness.nodes.sidecar import Sidecar
@@ -330,6 +331,19 @@ def test_voter_starts_when_the_leader_cannot_connect_to_it(new_cluster, kind):
     voter.start()
     view.until_whole(cluster, TOPIC, 3)
     assert quorum(cluster).epoch == before.epoch
+
+
+@pytest.mark.long
+def test_names_the_remedy_when_a_first_voter_has_another_id(new_cluster):
+    cluster = new_cluster("3", quorum="dynamic")
+    odd, *others = cluster.controllers
+    for node in others:
+        node.format()
+    odd.directory_id = cluster_id()
+    odd.format()
+    for node in cluster.controllers:
+        node.begin()
+    until("the remedy", lambda: "format this node with the same --initial-controllers" in odd.log)
 
 
 @pytest.mark.long

@@ -32,7 +32,6 @@ mod ids;
 mod log;
 mod logger;
 mod membership;
-mod memory;
 pub mod observer;
 mod options;
 mod peer_connections;
@@ -43,6 +42,8 @@ mod segment_log;
 mod status;
 mod store;
 mod stranded;
+#[cfg(feature = "testing")]
+mod testing;
 mod wire;
 
 pub use audit::AUDIT_LOGGER;
@@ -57,10 +58,11 @@ pub use handle::{Handle, RejectedSender};
 pub use ids::{node_of, raft_id};
 pub use log::MetadataLog;
 pub use membership::{InitialVoters, Membership, Voter, VoterEndpoint};
-pub use memory::{MemoryDisk, MemoryLog};
 pub use options::Options;
 pub use peer_connections::PeerConnections;
 pub use raft::eraftpb::{Message, MessageType};
 pub use segment_log::SegmentLog;
 pub use status::{MAX_BATCH_BYTES, Status, SubmitError};
+#[cfg(feature = "testing")]
+pub use testing::{MemoryDisk, MemoryLog};
 pub use wire::{decode_message, encode_message};

@@ -17,6 +17,11 @@ const MAX_INDEX: u64 = 1 << 62;
 /// elections.
 const MAX_TERM_AHEAD: u64 = 1 << 24;
 
+/// A raft id consists of the node id and the directory id, and the router has checked the node id.
+const MISADDRESSED: &str = "it is addressed to another directory id of this node. That is normal after the \
+    replacement of a disk. If a new cluster does not start, format this node with the same --initial-controllers \
+    as the others";
+
 type Verdict = Result<(), String>;
 
 /// Returns `why` as an error unless the condition holds.
@@ -28,7 +33,7 @@ impl<M: Machine> Core<M> {
     /// Checks a message from another member. Returns the reason for rejecting it.
     pub(super) fn check(&self, message: &Message) -> Verdict {
         let kind = MessageType::from_i32(message.msg_type).ok_or("unknown message type")?;
-        ensure(message.to == self.raft_id, "addressed to another member")?;
+        ensure(message.to == self.raft_id, MISADDRESSED)?;
         ensure(message.from != self.raft_id && crate::node_of(message.from).is_some(), "invalid sender id")?;
         let is_rejoin = matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
         ensure(

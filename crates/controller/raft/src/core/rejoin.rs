@@ -234,7 +234,7 @@ fn warn_of_wait(missing: &[u64], lost_term: Option<u64>) {
     if !nodes.is_empty() {
         tracing::warn!(
             "This controller does not vote yet, because its raft state is new or incomplete. It needs an \
-             answer from every voter. Start these controllers: {nodes:?}"
+             answer from every voter. Start these controllers: {nodes:?}. If they run, read their logs"
         );
     } else if lost_term.is_some_and(|term| term > 0) {
         tracing::warn!(
