@@ -58,17 +58,15 @@ impl PeerHealth {
         self: &Arc<Self>,
         concerns: &mut dyn FnMut(NodeId) -> bool,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let now = Instant::now();
-        let losses = self.undecided_losses().into_iter().map(|(id, since)| (id, since + DECISION_TIMEOUT));
         let until =
-            losses.filter(|(id, until)| *until > now && concerns(*id)).map(|(_, until)| until).max()?;
+            self.awaited_decisions().into_iter().filter(|(id, _)| concerns(*id)).map(|it| it.1).max()?;
         let health = self.clone();
         Some(async move {
             let mut watch = health.image.watch();
             let decided = async {
                 loop {
                     let found = health.found.notified();
-                    if health.undecided_losses().is_empty() {
+                    if health.awaited_decisions().is_empty() {
                         return;
                     }
                     tokio::select! {
@@ -81,12 +79,18 @@ impl PeerHealth {
         })
     }
 
-    /// Returns the missing brokers about which the controller has not decided, with the times of their loss.
-    fn undecided_losses(&self) -> Vec<(NodeId, Instant)> {
-        let missing: Vec<_> =
-            self.table.lock().iter().filter_map(|(process, it)| Some((*process, it.missing?))).collect();
-        let image = self.image.load();
-        missing.into_iter().filter(|(it, _)| undecided(&image, *it)).map(|((id, _), at)| (id, at)).collect()
+    /// Returns the recently lost brokers about which the controller has not decided, each with the end of the
+    /// wait for that.
+    fn awaited_decisions(&self) -> Vec<(NodeId, Instant)> {
+        let mut losses: Vec<_> = self
+            .table
+            .lock()
+            .iter()
+            .filter_map(|(lost, it)| Some((*lost, it.missing? + DECISION_TIMEOUT)))
+            .collect();
+        // The second test scans all partitions.
+        losses.retain(|(lost, until)| *until > Instant::now() && undecided(&self.image.load(), *lost));
+        losses.into_iter().map(|((id, _), until)| (id, until)).collect()
     }
 }
 
