@@ -13,7 +13,7 @@ keys! { CLASSIC_GROUPS: Broker;
     done "group.consumer.assignors": List = "uniform,range", Any, Medium, ReadOnly;
         "Assignors for consumer groups: uniform or range, by name or class. The first is the default (KIP-848)."
     done "group.consumer.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of consumer groups (KIP-848). Unless it is set, small groups get a shorter one."
+        "Heartbeat interval handed to members of consumer groups (KIP-848)."
     done "group.consumer.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
         "Largest assignment interval a consumer group may ask for."
     done "group.consumer.max.heartbeat.interval.ms": Int = "15000", AtLeast(1), Medium, ReadOnly;

@@ -17,7 +17,7 @@ keys! { NEW_GROUPS: Broker;
     refused "group.share.dlq.manager.class.name": String = "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Any, Medium, ReadOnly, internal;
         "Java class that writes rejected records of share groups to dead letter queues."
     done "group.share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of share groups (KIP-932). Unless it is set, small groups get a shorter one."
+        "Heartbeat interval handed to members of share groups (KIP-932)."
     done "group.share.initialize.retry.interval.ms": Int = "30000", AtLeast(1), Low, ReadOnly, internal;
         "Wait before the state of a share partition is initialised again."
     done "group.share.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
@@ -67,7 +67,7 @@ keys! { NEW_GROUPS: Broker;
     done "group.streams.assignors": List = "sticky", Any, Medium, ReadOnly;
         "Assignors for streams groups: only sticky, by name or class."
     done "group.streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of streams groups (KIP-1071). Unless it is set, small groups get a shorter one."
+        "Heartbeat interval handed to members of streams groups (KIP-1071)."
     done "group.streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, ReadOnly;
         "Time that the first rebalance of a streams group waits for more members."
     done "group.streams.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;

@@ -45,7 +45,7 @@ keys! { OTTLA: Broker;
     done "ottla.http.address": String = "127.0.0.1:9404", Any, Medium, ReadOnly;
         "Host and port of the HTTP server with /metrics, /health/live and /health/ready; empty for none."
     done "ottla.log.dir.hang.timeout.ms": Long = "10000", AtLeast(1000), Medium, ReadOnly;
-        "Time without an answer of a disk after which its log directory hangs: its requests fail, and its leaders move to other brokers."
+        "Time without an answer of a disk after which its log directory hangs: reads fail, and its leaders move to other brokers."
     done "ottla.log.scrub.bytes.per.second": Long = "8388608", AtLeast(0), Medium, ReadOnly;
         "Rate at which the scrub of each log directory reads segments to find damage; 0 turns the scrub off."
     done "ottla.log.scrub.interval.ms": Long = "604800000", AtLeast(1), Low, ReadOnly;
