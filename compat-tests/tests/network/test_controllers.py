@@ -8,8 +8,8 @@ import pytest
 from harness import settings
 from harness.clients import rdkafka, writes
 from harness.disks.machines import CAUGHT_UP
-from harness.nodes.broker import cluster_id
 from harness.nodes import view, voters
+from harness.nodes.broker import cluster_id
 from harness.nodes.cluster import Cluster, Node
 from harness.nodes.sidecar import Sidecar
 from harness.waiting import until

@@ -81,8 +81,7 @@ impl Disk {
         let quorum = self.quorum.successor();
         let replaced = self.logs.keys().chain(&self.replaced).copied().collect();
         let old = std::mem::replace(self, Self { quorum, replaced, ..Self::default() });
-        let end = |log: &Log| log.old_end.map_or(0, |it| it.end_offset).max(log.end());
-        old.logs.iter().map(|(tp, log)| (*tp, 0..end(log.files()))).collect()
+        old.logs.iter().map(|(tp, log)| (*tp, 0..log.stored_end())).collect()
     }
 
     /// Applies a fault to each log. The fault returns the first offset that it has destroyed.

@@ -50,6 +50,12 @@ impl Log {
         self.closed.as_deref().unwrap_or(self)
     }
 
+    /// Returns the end of all records on the disk, also those of a closed log or of one that was set aside.
+    pub(crate) fn stored_end(&self) -> Offset {
+        let files = self.files();
+        files.old_end.map_or(0, |it| it.end_offset).max(files.end)
+    }
+
     /// Salvages the log at a start if the operator has asked for that, like `ottla storage salvage`.
     pub(crate) fn salvage_if_asked(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) {
         let has_consent = match &mut self.closed {

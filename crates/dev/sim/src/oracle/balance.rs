@@ -113,7 +113,8 @@ impl Oracle {
     pub(crate) fn died(&mut self, node: NodeId, disk: &Disk) {
         self.balance.dead.insert(node);
         self.damaged.insert(node);
-        self.hit(node, disk.logs.iter().map(|(tp, log)| (*tp, 0..log.end())).collect(), Cause::Crash);
+        let records = disk.logs.iter().map(|(tp, log)| (*tp, 0..log.stored_end()));
+        self.hit(node, records.collect(), Cause::Crash);
     }
 
     /// Checks the partitions whose replicas a batch of metadata has changed.
