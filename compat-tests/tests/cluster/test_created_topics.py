@@ -1,6 +1,8 @@
 """New topics are usable (docs/adr/0007): at once on the broker that created them, and on others as soon as they know
 them."""
 
+import pytest
+
 from harness import settings
 from harness.checks.lag import Lag
 from harness.nodes import view
@@ -9,7 +11,7 @@ from harness.wire import requests
 from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8
 
-UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER = 3, 6
+UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER = 3, 5, 6
 ROUNDS = 10
 
 
@@ -76,6 +78,20 @@ def test_auto_creates_with_broker_defaults_when_set(new_cluster):
 
     assert until("the first topic", lambda: replica_counts(with_keys, "first")) == [2, 2, 2, 2]
     assert until("the second topic", lambda: replica_counts(without_keys, "second")) == [1, 1, 1]
+
+
+@pytest.mark.long
+@pytest.mark.only("ottla", reason="Kafka answers before it creates the topic")
+def test_metadata_waits_for_its_topic_but_not_forever(new_cluster):
+    controller, broker = new_cluster("1+1").start().nodes.values()
+    with Connection(broker) as connection:
+        ask = lambda topic: connection.ask(*requests.metadata(7, topic, may_create=True))["Topics"][0]
+        assert [partition["LeaderId"] for partition in ask("first")["Partitions"]] == [broker.number]
+        controller.pause()
+        assert ask("second")["ErrorCode"] == LEADER_NOT_AVAILABLE
+        assert ask("first")["ErrorCode"] == 0
+        controller.resume()
+        until("the second topic", lambda: ask("second")["ErrorCode"] == 0)
 
 
 def test_follower_lists_offsets_when_any_replica_is_asked(new_cluster):
