@@ -316,9 +316,10 @@ fn recover(world: &mut World) -> Result<(), Violation> {
         if world.now > healed + PATIENCE_US {
             remedies::apply(world);
         }
-        // The balancer begins only when all replicas are whole, so it needs the usual time from then on.
         if world.now < healed + REPAIRS_US && nemesis::has_damage(world) {
-            deadline = deadline.max(world.now + HEALING_US);
+            // The balancer begins only when all replicas are whole, so it needs the usual time from then on.
+            let rest = if world.variant.balances { HEALING_US } else { HEALING_US / 2 };
+            deadline = deadline.max(world.now + rest);
         }
         if world.now > deadline {
             return Err(unfinished);

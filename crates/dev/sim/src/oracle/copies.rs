@@ -192,12 +192,16 @@ impl Oracle {
     pub(crate) fn last_commit(&self, index: i32, disks: &Disks<'_>) -> Option<(u64, Offset)> {
         let last = self.commits(index).pop()?;
         let tp = self.id_of(OFFSETS_TOPIC, 0);
-        let batch = self.committed_batches(OFFSETS_TOPIC, 0).into_iter().find(|it| it.content == last.0)?;
+        let present = self.committed_batches(OFFSETS_TOPIC, 0);
+        let batch = present.iter().find(|it| it.content == last.0)?;
         let record = (batch.facts.base_offset, batch.entry(batch.facts.base_offset)?);
         let replicas = &self.image.partition_by_id(tp.topic, tp.partition)?.replicas;
         let is_removed =
             replicas.iter().filter_map(|it| disks.log(*it, tp)).any(|log| has_removed(log, record));
-        (!is_removed || !self.partitions.get(&tp)?.unclean.has_lost()).then_some(last)
+        let is_lost = |it: &Batch| present.iter().all(|other| other.content != it.content);
+        let mut later = self.partitions.get(&tp)?.batches.iter().skip_while(|it| it.content != last.0);
+        let has_lost_later = later.any(|it| offsets_in(it, index).next().is_some() && is_lost(it));
+        (!is_removed || !has_lost_later).then_some(last)
     }
 
     /// Returns the commits of the only group in a partition, in the order of their records. Each has the

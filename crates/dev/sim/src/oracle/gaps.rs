@@ -20,11 +20,17 @@ impl History {
         self.is_gap(offset) && self.has_two_copies(offset)
     }
 
-    /// True if the elected log begins after the committed gap at `offset`, and `log` has its first record.
-    /// Such a follower keeps the records that the leader has lost until it learns the leader's log start.
+    /// True if the elected log begins after the committed gap at `offset`. As after any deletion, other
+    /// replicas may still know the producers of those records.
+    pub(super) fn is_lost_start(&self, offset: Offset) -> bool {
+        self.is_gap(offset) && self.unclean.first.is_some_and(|(at, _)| offset < at)
+    }
+
+    /// True for such an offset, if `log` has the first record of the elected log. Such a follower keeps the
+    /// records that the leader has lost until it learns the leader's log start.
     pub(super) fn precedes_elected(&self, log: &Log, offset: Offset) -> bool {
-        self.is_gap(offset)
-            && self.unclean.first.is_some_and(|(at, entry)| offset < at && log.entry(at) == Some(entry))
+        self.is_lost_start(offset)
+            && self.unclean.first.is_some_and(|(at, entry)| log.entry(at) == Some(entry))
     }
 
     /// True if a leader may have had no record at this committed offset.

@@ -214,6 +214,15 @@ impl Oracle {
             {
                 Ok(())
             }
+            Note::Acked { tp, base_offset, content, from, .. }
+                if self.partitions.get(tp).is_some_and(|it| it.is_lost_start(*base_offset))
+                    && disks
+                        .log(*from, *tp)
+                        .and_then(|log| log.entry(*base_offset))
+                        .is_some_and(|it| it.content == *content) =>
+            {
+                Ok(())
+            }
             Note::Acked { tp, base_offset, content, sent, from } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.acked(*from, *tp, (*base_offset, *content, sent.last_offset + 1))

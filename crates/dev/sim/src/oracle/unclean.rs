@@ -44,8 +44,8 @@ struct Election {
     has_skipped: bool,
     /// True if the topic or the operator has asked for this election, or for such an earlier one.
     has_consent: bool,
-    /// True if all records of the winner were deleted. It may get others from the bucket before it leads.
-    was_empty: bool,
+    /// The winner's log end, if all its records were deleted. It may get others from the bucket before it leads.
+    empty_at: Option<Offset>,
 }
 
 /// The effects of unclean elections on one partition.
@@ -123,19 +123,19 @@ impl History {
     }
 
     /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
-    fn beats(&self, other: &Log, is_member: bool, (winner, was_empty): (&Log, bool)) -> bool {
+    fn beats(&self, other: &Log, is_member: bool, (winner, empty_at): (&Log, Option<Offset>)) -> bool {
         // A report has only the last epochs, which may not reach back to the end of the winner's log.
         let from = other.start().max(winner.end() - 1);
         let later_epochs =
             other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
-        let has_records = !was_empty && winner.start() < winner.end();
+        let has_records = empty_at.is_none() && winner.start() < winner.end();
         let is_visible = match other.loss {
             Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
             _ if !is_member && has_records && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
             // Nothing shows whether the records in its lost files were committed.
             Some(Loss::Start { .. }) if !is_member => false,
             // If all records of the winner are deleted, no epoch shows that an older log continues it.
-            _ => is_member || has_records || other.start() >= winner.end(),
+            _ => is_member || has_records || other.start() >= empty_at.unwrap_or(winner.end()),
         };
         is_visible && self.kept_by(Some(other.files())) > self.kept_by(Some(winner))
     }
@@ -344,7 +344,7 @@ impl Oracle {
                     let is_member = election.members.contains(other);
                     disks
                         .log(**other, tp)
-                        .is_some_and(|other| history.beats(other, is_member, (log, election.was_empty)))
+                        .is_some_and(|other| history.beats(other, is_member, (log, election.empty_at)))
                 };
                 if let Some(other) = election.due.iter().find(beats) {
                     let what =
@@ -488,7 +488,7 @@ impl Oracle {
                 is_asked(Risk::EndOfWait) || unclean.awaited.iter().any(|earlier| earlier.has_consent);
             let epoch = after.leader_epoch;
             let winner = disks.log(after.leader, *tp).filter(|log| log.loss.is_none());
-            let was_empty = winner.is_some_and(|log| log.start() == log.end());
+            let empty_at = winner.filter(|log| log.start() == log.end()).map(Log::end);
             unclean.awaited.push(Election {
                 epoch,
                 allowed,
@@ -496,7 +496,7 @@ impl Oracle {
                 members,
                 has_skipped,
                 has_consent,
-                was_empty,
+                empty_at,
             });
             self.recoveries += usize::from(!allowed);
         }
