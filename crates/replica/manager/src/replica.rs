@@ -227,11 +227,13 @@ impl Replica {
         dir.is_offline() || dir.hangs()
     }
 
-    /// True if the log's disk hangs, and a producer gains nothing from an error. Its batch should then wait.
+    /// True if this leader's disk hangs, and a producer gains nothing from an error. Its batch should wait.
     #[must_use]
     pub fn awaits_disk(&self) -> bool {
         let dir = &self.place().dir;
-        dir.hangs() && !dir.is_offline() && !dir.activity.fails_producers.load(Ordering::Acquire)
+        let is_paused =
+            dir.hangs() && !dir.is_offline() && !dir.activity.fails_producers.load(Ordering::Acquire);
+        is_paused && self.view().is_leader
     }
 
     /// True if the replica has lost records that were on disk, and has not fetched them again yet.

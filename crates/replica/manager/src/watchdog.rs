@@ -65,14 +65,14 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover
     // Otherwise it would only lose the records with acks=0.
     let helps =
         || failover.has_withdrawn || parts.dirs.online().any(|it| it.activity.state() == DiskState::Answers);
-    dir.activity.fails_producers.store(dir.hangs() && helps(), Ordering::Release);
+    dir.activity.fails_producers.store(state == DiskState::Hangs && helps(), Ordering::Release);
     match state {
         DiskState::Answers => return,
         DiskState::Returns => return dir.threads.upkeep.alarm.ring(),
         DiskState::Hangs if before != state => {
             tracing::error!(
                 "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. Its partitions cannot be used \
-                 until it answers. Check the disk and the kernel's log",
+                 on this broker until it answers. Check the disk and the kernel's log",
                 dir.path().display()
             );
             parts.registry.each_in(dir, |replica| replica.wake_all());
