@@ -104,7 +104,11 @@ def until_answered(node: Node, *apis: str) -> None:
 def until_met(tap: Tap, outcome: int | str, *apis: str, clients: Iterable[str] = CLIENTS) -> None:
     """Waits until each client has had this error or disconnect in a request of one of these APIs."""
     for client in clients:
-        until(f"{client} to get {outcome} for {apis}", lambda: client in tap.clients_with(outcome, *apis))
+        try:
+            until(f"{client} to get {outcome} for {apis}", lambda: client in tap.clients_with(outcome, *apis))
+        except AssertionError as error:
+            error.add_note(f"it got: {sorted(str(one[1:]) for one in tap.outcomes.copy() if one[0] == client)}")
+            raise
 
 
 def assert_recovered(cluster: Cluster, applications: Applications, may_lose: Iterable[str] = ()) -> None:
@@ -531,19 +535,15 @@ def test_consumers_recover_when_their_offsets_are_confirmed(new_cluster, new_tap
     assert len(reads) == len(set(reads)), "a consumer has not started at its committed offset"
 
 
-@pytest.mark.parametrize("java_checks", [True, False], ids=["leader", "coordinators-too"])
-def test_clients_recover_when_an_address_is_corrected(new_cluster, new_taps, java_checks):
-    """Java 4.4.0 hangs, also on Kafka, if it notices that a coordinator's address is wrong (docs/networks.md)."""
+def test_clients_recover_when_an_address_is_corrected(new_cluster, new_taps):
+    """Java runs without its own check of the address, with which 4.4.0 can hang (docs/networks.md)."""
     cluster = new(new_cluster, "1+2")
     tap, outdated_tap = new_taps(cluster)
-    coordinator = [2 if java_checks else 3]
-    start_with(cluster, coordinator, coordinator, [[3]] * PARTITIONS)
+    start_with(cluster, [3], [3], [[3]] * PARTITIONS)
     correct, outdated_tap.target = outdated_tap.target, tap.target
-    options = [] if java_checks else ["metadata.cluster.check.enable=false"]
-    checking = {"franz-go", "java"} if java_checks else {"franz-go"}
-    with Applications(tap.bootstrap, TOPIC, *options) as applications:
-        until_met(outdated_tap, REBOOTSTRAP_REQUIRED, "ApiVersions", clients=checking)
-        until_met(outdated_tap, CLOSED, "Produce", clients=set(CLIENTS) - checking)
+    with Applications(tap.bootstrap, TOPIC, "metadata.cluster.check.enable=false") as applications:
+        until_met(outdated_tap, REBOOTSTRAP_REQUIRED, "ApiVersions", clients=["franz-go"])
+        until_met(outdated_tap, CLOSED, "Produce", clients=set(CLIENTS) - {"franz-go"})
         assert "takes this broker for another one" in cluster.nodes[2].log
         outdated_tap.target = correct
         assert_recovered(cluster, applications)
