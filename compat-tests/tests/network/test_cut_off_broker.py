@@ -16,7 +16,7 @@ from harness.nodes.cluster import Cluster, Node
 from harness.nodes.mixed import KAFKA_NEW, RELEASE, version
 from harness.waiting import until
 from harness.wire import raw, requests
-from harness.wire.connection import Connection
+from harness.wire.connection import Connection, Request
 
 pytestmark = [
     pytest.mark.only("ottla", reason="a Kafka broker goes on with its old metadata"),
@@ -89,6 +89,10 @@ def test_sends_librdkafka_elsewhere_when_cut_off(new_cluster, fault):
         parked.send(requests.produce(8, "t", raw.build_batch([b"parked"]), led, Acks=-1, TimeoutMs=600_000))
         until_aside(victim)
         assert parked.receive() is None
+        # franz-go retries after a reset, but fails its records if a new connection is closed in order.
+        with Connection(victim) as fresh, pytest.raises(ConnectionResetError):
+            fresh.send(Request("ApiVersions", 0))
+            fresh.socket.recv(1)
         assert not writes.accepts(victim, "t", led, acks=1)
         until_flowing(producer, consumer, b"during")
         cluster.network.heal()

@@ -115,6 +115,7 @@ impl Router {
         }
         // This concerns all clients alike, and the broker has logged the cause.
         debug!("Closing the connection of {}: this broker is cut off from the cluster", session.peer);
+        ottla_net::reset_own_connection();
         Outcome::Close
     }
 

@@ -34,7 +34,7 @@ pub mod writers;
 pub use accept_rate::AcceptRates;
 pub use admission::{Admission, ConnectionCount, ConnectionLimits};
 pub use frame::{Frame, Part};
-pub use listener::{Bound, ListenError, Listener, bind};
+pub use listener::{Bound, ListenError, Listener, bind, reset_own_connection};
 pub use ottla_config::SecurityProtocol;
 pub use pool::BufferPool;
 pub use server::Server;

@@ -22,6 +22,7 @@ use crate::{
     pacing::{self, Remote},
     shared::{ServerState, drain_begins},
     transport::Transport,
+    writers::SOCKET,
 };
 
 /// Time without any packet after which the kernel probes an accepted connection.
@@ -231,6 +232,12 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
             }
         }
     }
+}
+
+/// Lets the connection that this task serves end with a reset, once it is closed. franz-go takes an orderly
+/// close before its first response for a wrong setting, and does not retry.
+pub fn reset_own_connection() {
+    let _ = SOCKET.try_with(|socket| reset_at_close(socket));
 }
 
 /// Lets a refused connection end with a reset. A controller would take an orderly close for a sign that this

@@ -153,7 +153,9 @@ impl Drop for Transport {
     /// Tells the client that the connection ends. Does not wait if the client reads nothing.
     fn drop(&mut self) {
         let Some(encrypted) = &self.encrypted else { return };
-        if let Some(message) = encrypted.session.lock().close() {
+        // After close_notify, a reset would look like an orderly close.
+        let is_reset = rustix::net::sockopt::socket_linger(&self.stream).is_ok_and(|it| it.is_some());
+        if !is_reset && let Some(message) = encrypted.session.lock().close() {
             let _ = self.stream.try_write(&message);
         }
     }
