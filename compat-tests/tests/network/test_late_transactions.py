@@ -2,6 +2,7 @@
 
 import pytest
 
+from harness import settings
 from harness.clients import writes
 from harness.nodes import view
 from harness.nodes.placement import until_led
@@ -38,7 +39,8 @@ def test_commit_is_fatal_when_transaction_has_timed_out(broker, topic, unique):
         assert client.add(topic()) == 0
         until_state(broker, client, "CompleteAbort")
         assert client.end(True, version=3) == PRODUCER_FENCED
-        assert client.end(True, version=5) == INVALID_TXN_STATE
+        # Kafka Streams survives only the first of these errors.
+        assert client.end(True, version=5) == (PRODUCER_FENCED if settings.TARGET == "ottla" else INVALID_TXN_STATE)
 
 
 @pytest.fixture

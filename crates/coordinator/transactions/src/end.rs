@@ -42,6 +42,8 @@ impl Transaction {
             }
             State::CompleteCommit if is_repeated && commit => Ok(confirmation()),
             State::CompleteAbort if is_repeated && !commit => Ok(confirmation()),
+            // The transaction has timed out. Kafka Streams survives this error, but not Kafka's.
+            State::CompleteAbort if has_epochs && is_repeated => Err(ErrorCode::PRODUCER_FENCED),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }

@@ -33,7 +33,7 @@ impl Verifications {
     /// If the transaction has ended since the verification began, the answer is about an earlier transaction.
     /// The result is then `INVALID_TXN_STATE`. If the leader has changed, it is `NOT_LEADER_OR_FOLLOWER`, so
     /// that the producer tries again.
-    pub fn result(
+    pub(crate) fn result(
         &self,
         producer: ProducerId,
         epoch: ProducerEpoch,

@@ -30,7 +30,7 @@ impl Verification {
     #[must_use]
     pub fn result(&self, answer: ErrorCode) -> ErrorCode {
         let Self { producer, epoch, number, .. } = *self;
-        self.replica.with(|owned| owned.partition.verifications().result(producer, epoch, number, answer))
+        self.replica.with(|owned| owned.partition.verified(producer, epoch, number, answer))
     }
 }
 

@@ -101,7 +101,7 @@ impl Broker {
         let producer_id = producer.producer_id;
         let epoch = producer.producer_epoch;
         let Some(replica) = self.replicas.get_mut(&tp) else { return };
-        match (replica.partition.verifications().result(producer_id, epoch, verification, answer), write) {
+        match (replica.partition.verified(producer_id, epoch, verification, answer), write) {
             (ErrorCode::NONE, write) => self.write_verified(env, (to, id), &producer, write),
             (error, Write::Batch(..)) => env.send(to, Message::Produced { id, result: Err(error) }),
             (error, Write::Offsets(_)) => env.send(to, Message::GroupAnswer { id, answer: Err(error) }),

@@ -1,6 +1,6 @@
 //! Queries about a partition, and access to its producers and verifications.
 
-use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, ProducerEpoch, ProducerId};
 
 use super::{Partition, Role, State};
 use crate::{
@@ -119,9 +119,22 @@ impl Partition {
         self.producers.expire(now, expiration_ms);
     }
 
-    /// Returns the running verifications of transactions.
-    pub fn verifications(&self) -> &Verifications {
-        self.verifications.get()
+    /// Returns the result of the verification `number` from the coordinator's answer. `NONE` permits the batch.
+    ///
+    /// If a marker with a newer epoch has overtaken it, as after a timeout, the producer gets
+    /// `INVALID_PRODUCER_EPOCH`. Unlike `INVALID_TXN_STATE`, that is not fatal for Java (KAFKA-19690).
+    pub fn verified(
+        &self,
+        producer: ProducerId,
+        epoch: ProducerEpoch,
+        number: u64,
+        answer: ErrorCode,
+    ) -> ErrorCode {
+        let is_outdated = || self.producers.get().get(producer).is_some_and(|known| known.epoch() > epoch);
+        match self.verifications.get().result(producer, epoch, number, answer) {
+            ErrorCode::INVALID_TXN_STATE if is_outdated() => ErrorCode::INVALID_PRODUCER_EPOCH,
+            result => result,
+        }
     }
 
     /// Returns the running verifications of transactions for changes. `None` if there was none yet.

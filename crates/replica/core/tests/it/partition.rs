@@ -197,7 +197,7 @@ impl Runner for Node {
                 let base_offset = self.partition.log_end();
                 let facts = BatchInfo {
                     producer_id: args.next_pos().ok_or("producer")?.parse()?,
-                    epoch: 0,
+                    epoch: args.take_key("epoch").map_or(Ok(0), str::parse)?,
                     base_offset,
                     last_offset: base_offset,
                     transactional: true,
@@ -219,8 +219,7 @@ impl Runner for Node {
             "confirmed" => {
                 let producer = args.next_pos().ok_or("producer")?.parse()?;
                 let number = args.next_pos().ok_or("number")?.parse()?;
-                let verifications = self.partition.verifications();
-                out = verifications.result(producer, 0, number, ErrorCode::NONE).to_string();
+                out = self.partition.verified(producer, 0, number, ErrorCode::NONE).to_string();
             }
             "finish" => {
                 let producer = args.next_pos().ok_or("producer")?.parse()?;
