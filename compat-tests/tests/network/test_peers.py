@@ -198,3 +198,17 @@ def test_sets_keepalive_when_it_accepts_a_connection(new_cluster):
     with Connection(node):
         # State 01 is ESTABLISHED, and timer 02 is keepalive.
         until("the timer", lambda: timers() == {"02"})
+
+
+@pytest.mark.long
+def test_reports_no_controller_that_stopped_before_the_start(new_cluster):
+    cluster = new_cluster("3+1", hosts="ipv4").start()
+    stopped, late, _ = cluster.controllers
+    stopped.terminate()
+    for node in (late, *cluster.brokers):
+        node.terminate()
+        node.start()
+    time.sleep(WARNING_IS_DUE)
+    for node in (late, *cluster.brokers):
+        samples = metrics.parse(node.page("/metrics")[1]).items()
+        assert not [labels for (name, labels), value in samples if name == "ottla_peer_unreachable" and value]

@@ -82,6 +82,13 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
         path.unlink()
 
 
+@pytest.mark.parametrize("release, is_named", [("3.9", True), ("4.0", False)])
+def test_names_old_clients_when_data_is_from_kafka_3(new_cluster, release, is_named):
+    node = new_cluster("1", release=release).start().nodes[1]
+    node.terminate()
+    assert ("KIP-896" in kafka3.ottla("--check-data", str(node.config)).stdout) == is_named
+
+
 def test_refuses_dynamic_quorum_before_metadata_of_3_9(new_cluster):
     node = new_cluster("1", release="3.8").start().nodes[1]
     upgrade = ("kafka-features", "--bootstrap-server", node.bootstrap, "upgrade")

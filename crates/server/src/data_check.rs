@@ -27,6 +27,10 @@ const KEYS_OF_KRAFT: [&str; 3] = ["process.roles", "node.id", "controller.listen
 
 const MIGRATE: &str = "\"Move from a cluster with ZooKeeper\" in docs/migration.md";
 
+const OLD_CLIENTS: &str = "NOTE Like Kafka 4, Ottla lacks the request versions of clients before Kafka 2.1 (KIP-896). \
+    The data does not show whether you have such clients. Kafka 3.7 and later count them in the metric \
+    DeprecatedRequestsPerSec, and docs/API-SUPPORT.md has the oldest version of each request\n";
+
 /// The results of the check, one line each.
 #[derive(Default)]
 struct Findings {
@@ -34,6 +38,8 @@ struct Findings {
     errors: Vec<String>,
     /// Differences that do not stop the start.
     warnings: Vec<String>,
+    /// True if the data is from Kafka 3, whose clients may be too old.
+    is_from_kafka_3: bool,
 }
 
 impl Findings {
@@ -57,7 +63,11 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
         Err(unreadable) => return ottla_tools::print("", &format!("{unreadable}\n"), 1),
     };
     let fixed = &loaded.broker;
-    let mut found = Findings { errors: config_errors(&loaded, errors), warnings: loaded.warnings.clone() };
+    let mut found = Findings {
+        errors: config_errors(&loaded, errors),
+        warnings: loaded.warnings.clone(),
+        is_from_kafka_3: false,
+    };
     found.note(fixed.memory.check());
     found.note(cli::check_store(&loaded));
     let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
@@ -72,8 +82,8 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
     }
     found.errors.extend(special);
 
-    let Findings { errors, warnings } = found;
-    let mut text = String::new();
+    let Findings { errors, warnings, is_from_kafka_3 } = found;
+    let mut text = if is_from_kafka_3 { OLD_CLIENTS.to_owned() } else { String::new() };
     text.extend(warnings.iter().map(|warning| format!("WARN {warning}\n")));
     text.extend(errors.iter().map(|error| format!("ERROR {error}\n")));
     let verdict = if errors.is_empty() { "Nothing stands in the way." } else { "Correct the errors first." };

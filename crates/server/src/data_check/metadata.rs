@@ -49,6 +49,8 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
     }
     let Replayed { image, quorum, end } = &replayed;
     found.errors.extend(unsupported_features(image));
+    let level = image.feature_level(feature::METADATA_VERSION);
+    found.is_from_kafka_3 = Release::named("3.9").is_some_and(|last| (1..=last.level).contains(&level));
     if fixed.is_controller && *end > 0 {
         found.warnings.extend(quorum_warning(fixed, quorum, image));
     }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_metadata::{BrokerRegistration, Image, ImageCell};
+use ottla_metadata::{ControllerRegistration, Endpoint, Image, ImageCell};
 use ottla_metrics::{Labels, Source, Text};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
@@ -135,15 +135,22 @@ impl Network {
     pub(super) fn listing(&self, target: &Target) -> Listing {
         let image = self.image.get();
         let (host, port) = &target.address;
-        let listens = |broker: &BrokerRegistration| {
-            broker.listeners.iter().any(|at| at.host == *host && at.port == *port)
-        };
+        let listens =
+            |listeners: &[Endpoint]| listeners.iter().any(|at| at.host == *host && at.port == *port);
         if self.is_stopped_controller(&image, &target.address) {
             return Listing::Gone;
         }
+        // That stop may be old, so it explains only a closed port.
+        let has_stopped = |node: &ControllerRegistration| {
+            let is_meant = target.id == Some(PeerId::Controller(node.id)) || listens(&node.listeners);
+            node.incarnation_id.is_nil() && is_meant
+        };
+        if image.controllers.values().any(|node| has_stopped(node)) {
+            return Listing::Fenced;
+        }
         let Some(id) = target.id else {
             // The connections that know the node's id report it, so that there is only one warning.
-            let is_broker = image.brokers.values().any(|broker| listens(broker));
+            let is_broker = image.brokers.values().any(|broker| listens(&broker.listeners));
             let is_reported = is_broker || self.fails_with_id(&target.address);
             return if is_reported { Listing::Gone } else { Listing::Unlisted };
         };
@@ -152,8 +159,10 @@ impl Network {
         match (id, image.broker(id.node())) {
             (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => Listing::Gone,
             (PeerId::Controller(_), _) => Listing::Unlisted,
-            (PeerId::Broker(_), Some(broker)) if listens(broker) && broker.fenced => Listing::Fenced,
-            (PeerId::Broker(_), Some(broker)) if listens(broker) => Listing::Active,
+            (PeerId::Broker(_), Some(broker)) if listens(&broker.listeners) && broker.fenced => {
+                Listing::Fenced
+            }
+            (PeerId::Broker(_), Some(broker)) if listens(&broker.listeners) => Listing::Active,
             (PeerId::Broker(_), _) => Listing::Gone,
         }
     }

@@ -25,7 +25,7 @@ pub struct Outage {
 pub(super) enum Listing {
     /// A broker that should run.
     Active,
-    /// A fenced broker.
+    /// A fenced broker, or a controller that has announced its stop before this node reached it.
     Fenced,
     /// The metadata does not say whether the peer should run. This is true of controllers.
     Unlisted,
