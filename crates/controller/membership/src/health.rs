@@ -105,8 +105,8 @@ impl PeerHealth {
         table.retain(|_, health| health.is_needed());
     }
 
-    /// Runs the task from `start` for each unfenced broker but `own`, until that broker is fenced, restarts or
-    /// moves.
+    /// Runs the task from `start` for each unfenced broker but `own`, until that broker is fenced, restarts
+    /// or moves.
     async fn watch_brokers(&self, own: NodeId, start: impl Fn(&Arc<BrokerRegistration>) -> Option<Task>) {
         let mut images = self.image.watch();
         let mut tasks: HashMap<NodeId, (Arc<BrokerRegistration>, Option<Task>)> = HashMap::new();

@@ -78,7 +78,8 @@ impl SharedStanding {
     /// See [`Standing::awaits_metadata`]. Takes no lock during a session.
     pub(crate) fn awaits_metadata(&self) -> bool {
         let (end, needed_offset) = &self.session_bounds;
-        let (now, image) = (self.now(), self.registry.image());
+        let now = self.now();
+        let image = self.registry.image();
         let offset = image.position.offset;
         let has_session =
             now.0 < end.load(Ordering::Acquire) && offset >= needed_offset.load(Ordering::Acquire);

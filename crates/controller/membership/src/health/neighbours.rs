@@ -37,7 +37,8 @@ const SHORT: Duration = Duration::from_secs(1);
 /// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
 /// `peers` has the settings of the connections to it.
 pub fn start(node_id: NodeId, listener: &str, peers: PeerOptions, health: &Arc<PeerHealth>) -> Task {
-    let (listener, health) = (listener.to_owned(), health.clone());
+    let listener = listener.to_owned();
+    let health = health.clone();
     Task::start("neighbours", async move {
         let start = |broker: &Arc<BrokerRegistration>| {
             let at = broker.listener(&listener)?.clone();
@@ -72,7 +73,8 @@ impl Drop for Watched {
 
 /// Keeps a connection to a broker, and notes when it is lost.
 async fn keep_connected(mut watched: Watched, at: Endpoint, peers: PeerOptions) {
-    let (health, process @ (id, _)) = (watched.health.clone(), watched.process);
+    let health = watched.health.clone();
+    let process @ (id, _) = watched.process;
     let mut short = 0;
     // True if the broker has closed a connection in order, and has not answered since.
     let mut has_closed = false;

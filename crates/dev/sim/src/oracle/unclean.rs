@@ -44,7 +44,7 @@ struct Election {
     has_skipped: bool,
     /// True if the topic or the operator has asked for this election, or for such an earlier one.
     has_consent: bool,
-    /// The winner's log end, if all its records were deleted. It may get others from the bucket before it leads.
+    /// The winner's log end, if all its records were deleted. The bucket may add others before it leads.
     empty_at: Option<Offset>,
 }
 

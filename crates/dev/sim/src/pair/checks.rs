@@ -63,7 +63,8 @@ pub(super) struct Promise {
 
 impl Promise {
     pub(super) fn of(worlds: &[World], standby: usize) -> Self {
-        let (source, disks) = (&worlds[1 - standby].oracle, worlds[1 - standby].disks());
+        let source = &worlds[1 - standby].oracle;
+        let disks = worlds[1 - standby].disks();
         Self {
             batches: partitions().map(|name| (name, committed(source, name))).collect(),
             commits: partitions()

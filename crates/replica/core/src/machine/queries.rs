@@ -119,7 +119,7 @@ impl Partition {
         self.producers.expire(now, expiration_ms);
     }
 
-    /// Returns the result of the verification `number` from the coordinator's answer. `NONE` permits the batch.
+    /// Returns the result of a verification from the coordinator's answer. `NONE` permits the batch.
     ///
     /// If a marker with a newer epoch has overtaken it, as after a timeout, the producer gets
     /// `INVALID_PRODUCER_EPOCH`. Unlike `INVALID_TXN_STATE`, that is not fatal for Java (KAFKA-19690).

@@ -138,8 +138,8 @@ impl Member {
         encoded
     }
 
-    /// Returns the voter's directory id from the metadata log. A static quorum records none, so only an answer
-    /// at the voter's address tells its process from one that it has replaced.
+    /// Returns the voter's directory id from the metadata log. A static quorum records none, so only an
+    /// answer at the voter's address tells its process from one that it has replaced.
     fn recorded_directory(&self, sender: &Inner) -> Option<Uuid> {
         let quorum = Some(sender.quorum.get()?.quorum()).filter(|quorum| quorum.kraft_version > 0)?;
         Some(quorum.voters.iter().find(|voter| Some(voter.id) == node_of(self.raft_id))?.directory_id)
