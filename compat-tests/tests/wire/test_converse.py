@@ -23,6 +23,12 @@ ALL = [(path, index, one) for path in FILES for index, one in enumerate(recorded
 
 # One broker serves all conversations.
 pytestmark = pytest.mark.xdist_group("converse")
+PRODUCER_FENCED = 90
+#: The steps that commit an aborted transaction. Ottla's error lets Kafka Streams recover (docs/differences.md).
+LATE_COMMITS = {
+    ("every transaction gets a new epoch", 18),
+    ("a timeout aborts the transaction and fences its producer", 8),
+}
 
 
 @pytest.fixture(scope="module")
@@ -45,6 +51,8 @@ def test_answers_as_kafka_did(talker, path, index, asked):
     expected = recorded.read(path)[index].answers
     assert len(expected) == len(asked.steps), "the responses are not recorded yet"
     for step, kafka, answer in zip(asked.steps, expected, talker.hold(asked.steps)):
+        if settings.TARGET == "ottla" and (asked.title, step.number) in LATE_COMMITS:
+            kafka = kafka | {"ErrorCode": PRODUCER_FENCED}
         # Both responses are converted to JSON and back, because JSON has no tuples.
         places = differences(kafka, json.loads(json.dumps(answer)))
         assert not places, f"{step.text()}\nKafka answered {json.dumps(kafka)}\nand not        {json.dumps(answer)}"
