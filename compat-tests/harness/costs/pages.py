@@ -53,7 +53,7 @@ class _PageMeter(Meter):
 
 def paths() -> list[str]:
     """Reads the console's own table, so that a new page gets a row."""
-    table = (settings.CHECKOUT / "crates/web/console/src/server.rs").read_text()
+    table = (settings.CHECKOUT / "crates/console/src/server.rs").read_text()
     return re.findall(r'^    "(/[^"]*)" => ', table, re.MULTILINE)
 
 

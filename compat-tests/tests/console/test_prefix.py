@@ -17,7 +17,7 @@ from harness.nodes import acls, sasl
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.mark.xdist_group("console-logins")]
 
 KEY, PREFIX = "ottla.console.path.prefix", "/tools/kafka"
-TABLE = Path(__file__).parents[3] / "crates/web/console/src/server.rs"
+TABLE = Path(__file__).parents[3] / "crates/console/src/server.rs"
 #: A record that looks like a link.
 VALUE = '<a href="/topics">'
 

@@ -25,7 +25,7 @@ pub fn run(page: &Path, check: bool) -> Result<()> {
 const HEAD: &str = "\
 # Configuration
 
-<!-- Generated from crates/base/config by `cargo run -p ottla-xtask -- config-docs`; do not edit. -->
+<!-- Generated from crates/config by `cargo run -p ottla-xtask -- config-docs`; do not edit. -->
 
 Ottla has the keys, types, defaults and valid values of Apache Kafka 4.4. A few keys of its own begin with `ottla.`.
 The keys for `release.backoff` come from KIP-1395. DescribeConfigs lists them and `ottla.share.*` only if they are set.

@@ -6,7 +6,7 @@ use super::{crate_name, entries, files, root};
 use crate::verdict;
 
 /// The maximum number of entries in `crates/`. A longer list hides the main parts.
-const MAX_SUBJECTS: usize = 18;
+const MAX_SUBJECTS: usize = 21;
 
 #[test]
 fn subjects_are_few() {
@@ -35,6 +35,8 @@ fn packages_are_named_after_their_directories() {
         let Some(directory) = path.strip_suffix("/Cargo.toml") else { continue };
         let parts: Vec<&str> = directory.split('/').collect();
         let expected = match parts[..] {
+            // Loggers are named after their crates, and operators configure the logger `ottla_storage`.
+            [_, "storage", "manager"] => "storage".to_owned(),
             [_, subject, half @ ("core" | "manager")] => format!("{subject}-{half}"),
             [_, name] | [_, _, name] => name.to_owned(),
             _ => panic!("{directory} must be a subject, or directly in one"),

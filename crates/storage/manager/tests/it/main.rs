@@ -18,6 +18,6 @@ mod power_cut;
 mod recovery;
 mod remote;
 mod rewrite;
-#[path = "../../../dev/xtask/tests/size/mod.rs"]
+#[path = "../../../../dev/xtask/tests/size/mod.rs"]
 mod size;
 mod support;

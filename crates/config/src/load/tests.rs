@@ -552,7 +552,7 @@ fn hides_secrets_in_warnings() {
 
 #[test]
 fn accepts_shipped_file_without_warnings() {
-    let text = include_str!("../../../../../server.properties");
+    let text = include_str!("../../../../server.properties");
     let file = Some(FileText { path: "server.properties", text });
     let loaded = load(&Inputs { file, ..Inputs::default() }).unwrap();
     assert_eq!(loaded.warnings, Vec::<String>::new());

@@ -7,7 +7,7 @@ use ottla_config::{
     describe_broker_default, describe_client_metrics, describe_group, describe_topic,
 };
 
-test_each_file::test_each_path! { for ["txt"] in "./crates/base/config/tests/facts" => as_kafka_answers }
+test_each_file::test_each_path! { for ["txt"] in "./crates/config/tests/facts" => as_kafka_answers }
 
 fn as_kafka_answers([path]: [&Path; 1]) {
     let text = std::fs::read_to_string(path).unwrap();

@@ -154,7 +154,10 @@ mod tests {
     async fn request_with_tls(certificate: &str, trusted: &str) -> Result<Vec<u8>, String> {
         let store = |name: &str| KeyStoreConfig {
             format: "PEM".into(),
-            location: Some(format!("{}/../tls/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
+            location: Some(format!(
+                "{}/../../security/tls/tests/certificates/{name}",
+                env!("CARGO_MANIFEST_DIR")
+            )),
             ..KeyStoreConfig::default()
         };
         let usual =
