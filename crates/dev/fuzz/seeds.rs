@@ -9,7 +9,7 @@ use ottla_codec::{
     samples::{self, Fill},
 };
 use ottla_records::{BatchBuilder, Codec, Header, Producer};
-use ottla_replica_core::{Marker, TransactionEnd, marker};
+use ottla_storage_core::{Marker, TransactionEnd, marker};
 
 /// For each format of schemas: a schema, its reference, and a payload.
 const SCHEMAS: [[&str; 3]; 3] = [

@@ -7,7 +7,7 @@ use ottla_codec::messages::{
     alter_partition_response,
 };
 use ottla_metadata::{LeaderRecoveryState, Partition, Topic, directory::WITHDRAWN, partition_record};
-use ottla_replica_core::recovery::USED_EPOCH_TAG;
+use ottla_replica_core::election::USED_EPOCH_TAG;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
 use crate::{DecisionBuilder, partitions::dir_online};

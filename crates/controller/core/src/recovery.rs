@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::WITHDRAWN};
-use ottla_replica_core::recovery::{LogReport, REPORTS_TAG, decode_reports};
+use ottla_replica_core::election::{LogReport, REPORTS_TAG, decode_reports};
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
 
 use self::choice::{Ballot, Presence};

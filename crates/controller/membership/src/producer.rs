@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_client::{Client, Error, PeerOptions, ProduceOptions};
 use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, ReplicaManager, Ticket};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, NodeId, TopicPartition, TopicPartitionId};
 
 use crate::broker_client;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_metadata::Image;
 use ottla_records::{Batch, BatchError};
-use ottla_replica_manager::Marker;
+use ottla_storage_core::Marker;
 use ottla_types::{Backoff, ErrorCode};
 
 use crate::{Hosted, TopicLog, driver::Driver};

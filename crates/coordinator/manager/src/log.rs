@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_records::{Batch, Codec};
-use ottla_replica_manager::Origin;
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 /// Completes when all in-sync replicas have an appended batch. Fails if this broker loses the partition

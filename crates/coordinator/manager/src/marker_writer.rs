@@ -13,8 +13,9 @@ use ottla_codec::messages::{
     },
 };
 use ottla_groups::EndTransaction;
-use ottla_replica_manager::{self as replica, ReplicaManager, Ticket, TransactionEnd};
+use ottla_replica_manager::{ReplicaManager, Ticket};
 use ottla_state_machine::Marker;
+use ottla_storage_core::TransactionEnd;
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use tokio::time::{Instant, timeout_at};
 
@@ -99,7 +100,11 @@ impl MarkerWriter {
             return Written::ByGroups(self.groups.submit_to(partition, EndTransaction { producer, marker }));
         }
         let end = TransactionEnd {
-            marker: if marker.commit { replica::Marker::Commit } else { replica::Marker::Abort },
+            marker: if marker.commit {
+                ottla_storage_core::Marker::Commit
+            } else {
+                ottla_storage_core::Marker::Abort
+            },
             coordinator_epoch: marker.coordinator_epoch,
         };
         let replica = self.replicas.topic(topic).and_then(|topic| topic.partition(partition).cloned());

@@ -4,7 +4,8 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::Codec;
-use ottla_replica_manager::{AppendOptions, DiskState, Origin, Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, DiskState, Replica, ReplicaManager, Ticket};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{BatchIterator, Durable, TopicLog};

@@ -27,8 +27,8 @@ use ottla_groups::{
 };
 use ottla_metadata::Image;
 use ottla_records::Batch;
-use ottla_replica_manager::Origin;
 use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Marker, Token};
+use ottla_storage_core::Origin;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use ottla_mirror_core::{Cursor, Progress, Settings, SourceLog, Terms};
 use ottla_records::{Batch, batches_lenient};
-use ottla_replica_core::{BatchInfo, CopiedLog, EpochEnd, ProducerTable, TransactionEnd};
+use ottla_replica_core::CopiedLog;
+use ottla_storage_core::{BatchInfo, EpochEnd, ProducerTable, TransactionEnd};
 use ottla_types::Millis;
 
 /// The bytes of a batch that have its checksum, which covers all later ones.

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use crate::{env::Env, log::Log, quorum::QuorumDisk, rng::Rng};
@@ -118,7 +118,7 @@ impl Disk {
 
 #[cfg(test)]
 mod tests {
-    use ottla_replica_core::EpochEnd;
+    use ottla_storage_core::EpochEnd;
 
     use super::*;
 

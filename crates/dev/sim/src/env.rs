@@ -3,8 +3,8 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_balancer_core::Actions;
-use ottla_replica_core::{BatchInfo, repair::Copied};
 use ottla_state_machine::Ctx;
+use ottla_storage_core::{BatchInfo, Copied};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_replica_core::{
+use ottla_storage_core::{
     BatchInfo, EpochEnd, LeaderEpochs, ProducerTable, TransactionEnd,
     recovery::{Loss, Outcomes},
     retention::StoredSegment,

@@ -8,10 +8,11 @@ use ottla_groups as groups;
 use ottla_metadata::Image;
 use ottla_raft::VoterChange;
 use ottla_replica_core::{
-    AbortedTransaction, EpochEnd, FetchPosition,
+    FetchPosition,
     fetcher::{PartitionFetch, SessionRequest},
 };
 use ottla_share_core::state;
+use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_transactions::{self as transactions, Producer, Unwritten};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 use uuid::Uuid;

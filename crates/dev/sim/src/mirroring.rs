@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_codec::messages::OttlaAlterMirrorRequest;
 use ottla_controller_core::Command;
 use ottla_mirror_core::{Action, Alteration, Change, Note, Status, to_json};
-use ottla_replica_core::EpochEnd;
+use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
 use crate::{

@@ -11,7 +11,7 @@ use ottla_raft::{
     Change, Codec, Core, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog, Options, Output, Pair,
     PeerInfo, RaftError, SubmitError, Visitor, Voter, VoterEndpoint, node_of, raft_id,
 };
-use ottla_replica_core::recovery::{REPORTS_TAG, decode_reports};
+use ottla_replica_core::election::{REPORTS_TAG, decode_reports};
 use ottla_state_machine::Token;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;

@@ -8,9 +8,9 @@ mod mirrored;
 use std::collections::VecDeque;
 
 use ottla_replica_core::{
-    Admitted, Effects, EpochEnd, Event, FetchPosition, FollowerFetch, Origin, Partition, ProducerTable,
-    RemoteHead, ReplicaLog, Rules, View, WaitingAcks,
+    Admitted, Effects, Event, FetchPosition, FollowerFetch, Partition, ReplicaLog, Rules, View, WaitingAcks,
 };
+use ottla_storage_core::{EpochEnd, Origin, ProducerTable, RemoteHead};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
 use crate::{

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_replica_core::AbortedBatches;
 pub(crate) use ottla_share_core::delivery::Outcome;
 use ottla_share_core::delivery::{BatchKeys, OfferedBatch, Wanted};
+use ottla_storage_core::AbortedBatches;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_replica_core::{AbortedTransaction, LeaderEpochs, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, LeaderEpochs, ProducerTable};
 use ottla_tiered_core::{
     Record, RemoteSegment, SegmentId,
     sweep::{Notice, NoticeKind, Notices},

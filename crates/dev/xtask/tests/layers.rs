@@ -12,7 +12,7 @@ use house::{Crate, Source, code, crates, lines_without_tests, sources};
 const LAYERS: &[&[&str]] = &[
     &["types", "metrics", "schema-format"],
     &["state-machine", "codec", "records", "report", "clock", "avro", "protobuf", "json-schema"],
-    &["metadata", "config"],
+    &["metadata", "config", "storage-core"],
     &["replica-core"],
     &[
         "controller-core",

@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
-use ottla_replica_core::{CopiedLog, EpochEnd};
+use ottla_replica_core::CopiedLog;
+use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};

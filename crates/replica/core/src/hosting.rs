@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ottla_metadata::{Image, Topic};
+use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 
-use crate::{EpochEnd, Partition};
+use crate::Partition;
 
 /// The reason why a replica ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +117,7 @@ pub fn first_difference(
 mod tests {
     use ottla_codec::persisted::metadata::{PartitionRecord, RemoveTopicRecord, TopicRecord};
     use ottla_metadata::Fact;
+    use ottla_storage_core::{LeaderEpochs, recovery::Loss};
     use ottla_types::TopicId;
 
     use super::*;
@@ -167,13 +169,13 @@ mod tests {
 
     #[test]
     fn replaces_an_old_log_only_when_it_has_the_last_record() {
-        let epochs = crate::LeaderEpochs::new([(1, 5), (4, 10)]);
+        let epochs = LeaderEpochs::new([(1, 5), (4, 10)]);
         let log = Partition::new(1, Default::default(), (5, 20), 20, epochs, Default::default());
         let old = |(epoch, end_offset)| EpochEnd { epoch, end_offset };
         let verdicts = [(0, 5), (1, 10), (1, 11), (4, 21)].map(|end| has_replaced(&log, true, old(end)));
         assert_eq!(verdicts, [true, true, false, false].map(Some));
         assert_eq!(has_replaced(&log, false, old((1, 10))), None);
-        let refilling = log.after_restart(true, Some(crate::recovery::Loss::End));
+        let refilling = log.after_restart(true, Some(Loss::End));
         assert_eq!(has_replaced(&refilling, true, old((1, 10))), None);
     }
 

@@ -9,10 +9,11 @@ pub use self::{
     messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
     mirrored::CopiedLog,
 };
-use crate::{
-    BatchInfo, FollowerFetch, LeaderEpochs, LeaderTerm, Origin, ProducerTable, TransactionEnd, Verdict,
-    Verifications, on_demand::OnDemand, recovery::Loss, replication::Leader,
+use ottla_storage_core::{
+    BatchInfo, LeaderEpochs, Origin, ProducerTable, TransactionEnd, Verdict, recovery::Loss,
 };
+
+use crate::{FollowerFetch, LeaderTerm, Verifications, on_demand::OnDemand, replication::Leader};
 
 mod comparison;
 mod held;

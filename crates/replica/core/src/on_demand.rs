@@ -4,9 +4,10 @@
 
 use std::sync::LazyLock;
 
+use ottla_storage_core::ProducerTable;
 use ottla_types::Millis;
 
-use crate::{ProducerTable, Verifications};
+use crate::Verifications;
 
 /// A value that takes memory only after its first change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

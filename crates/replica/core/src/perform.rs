@@ -1,8 +1,9 @@
 //! Carries out the effects that change a log. The broker and the simulation both run this code.
 
+use ottla_storage_core::{ProducerTable, RemoteHead};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{Effects, Event, Partition, ProducerTable, RemoteHead};
+use crate::{Effects, Event, Partition};
 
 /// The log of a replica. `partition` is the state before the change. `None` means that the change has failed.
 pub trait ReplicaLog {

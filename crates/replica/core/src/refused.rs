@@ -25,12 +25,11 @@
 
 use std::collections::HashMap;
 
+use ottla_storage_core::{BatchInfo, next_sequence};
 use ottla_types::{
     ErrorCode, LeaderEpoch, MAX_TOPIC_NAME, Millis, NO_PRODUCER_ID, ProducerEpoch, ProducerId, Sequence,
     TopicId,
 };
-
-use crate::{BatchInfo, next_sequence};
 
 /// Maximum number of remembered refusals. Beyond it, new gaps get the same error as in Kafka.
 const MAX_REFUSALS: usize = 4096;

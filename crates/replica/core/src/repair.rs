@@ -6,6 +6,7 @@
 mod source;
 
 use ottla_metadata::{Partition, directory};
+use ottla_storage_core::Copied;
 use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
 pub use source::{Served, SourceRead, is_candidate, sources};
@@ -38,7 +39,7 @@ pub struct Facts<'a> {
     pub min_isr: usize,
     /// True if the metadata shows that the replica has withdrawn.
     pub is_withdrawn: bool,
-    /// True if the replica has a [`Loss`](crate::recovery::Loss).
+    /// True if the replica has a [`Loss`](ottla_storage_core::recovery::Loss).
     pub has_loss: bool,
     /// True if the log still has known damage. A deletion of records can remove it.
     pub has_damage: bool,
@@ -83,17 +84,6 @@ impl<'a> Facts<'a> {
             false => (tried == 0 && self.can_spare()).then_some(self.leader),
         }
     }
-}
-
-/// Result of copying damaged batches from other replicas, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Copied {
-    /// All known damage is repaired.
-    All,
-    /// Other replicas have the offsets, but other bytes. Compaction causes this.
-    OtherBytes,
-    /// No available replica has a healthy copy of some batches.
-    NoCopy,
 }
 
 /// Task for the driver. Before each, it lets the replica withdraw or return, as [`Repair::withdraws`] says.

@@ -8,7 +8,9 @@ pub use self::messages::{
     BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,
     NO_BROKER_EPOCH,
 };
-use crate::{ProducerTable, on_demand::OnDemand};
+use ottla_storage_core::ProducerTable;
+
+use crate::on_demand::OnDemand;
 
 /// The leader's knowledge of another replica, from its fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ottla_storage_core::BatchInfo;
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
-
-use crate::BatchInfo;
 
 /// The running verifications of a partition.
 ///

@@ -1,8 +1,9 @@
 //! The published offsets of a partition, and the checks of a Fetch against them.
 
+use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use crate::{EpochEnd, Partition, Role};
+use crate::{Partition, Role};
 
 /// A consistent set of a partition's offsets, and its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,8 +9,9 @@ use ottla_records::{
     BatchHeader, ProduceRules, Validated, compression,
     validate::{self, Inspector, Refusal, TargetCompression, check_inspected},
 };
-use ottla_replica_core::{Admitted, AppendRefusal, BatchInfo, Effects, Origin, TransactionEnd};
+use ottla_replica_core::{Admitted, AppendRefusal, Effects};
 use ottla_storage::{Log, Pin};
+use ottla_storage_core::{BatchInfo, Origin, TransactionEnd};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
 use smallvec::SmallVec;

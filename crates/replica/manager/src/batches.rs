@@ -3,7 +3,8 @@
 use bytes::BytesMut;
 use ottla_net::Part;
 use ottla_records::{Batch, BatchHeader};
-use ottla_replica_core::{AbortedBatches, FetchPosition};
+use ottla_replica_core::FetchPosition;
+use ottla_storage_core::AbortedBatches;
 use ottla_types::{ErrorCode, Offset};
 use smallvec::{SmallVec, smallvec};
 

@@ -1,7 +1,7 @@
 //! Compacts logs (`cleanup.policy=compact`), on threads of its own.
 //!
 //! Each thread takes the log with the largest share of dirty bytes, and cleans it. If no log is due, it waits
-//! for `log.cleaner.backoff.ms`. The rules are in `ottla_replica_core::compaction`. Leaders and followers
+//! for `log.cleaner.backoff.ms`. The rules are in `ottla_storage_core::compaction`. Leaders and followers
 //! clean their own logs.
 //!
 //! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other
@@ -19,9 +19,9 @@ use std::{
 };
 
 use ottla_metrics::Gauge;
-use ottla_replica_core::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
 use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, SealedSegment};
+use ottla_storage_core::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 

@@ -1,7 +1,8 @@
 //! Lets followers reach the end of a log that ends in a gap (docs/adr/0062).
 
 use ottla_records::{Batch, BatchBuilder};
-use ottla_replica_core::{BatchInfo, Effects, Origin, View};
+use ottla_replica_core::{Effects, View};
+use ottla_storage_core::{BatchInfo, Origin};
 
 use crate::{DiskState, Replica};
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_metrics::Flow;
 use ottla_records::{BatchError, Stamped, batches_lenient};
-use ottla_replica_core::{BatchInfo, Effects, Event, TransactionEnd, fetcher::Position};
+use ottla_replica_core::{Effects, Event, fetcher::Position};
 use ottla_storage::{Fault, Log};
+use ottla_storage_core::{BatchInfo, TransactionEnd};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use smallvec::SmallVec;
 

@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_replica_core::recovery::{LogReport, Loss};
+use ottla_replica_core::election::LogReport;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{Millis, NodeId, TopicPartition, TopicPartitionId, UNCLEAN_ELECTION_COMMAND};
 use parking_lot::Mutex;
 use tokio::sync::Notify;

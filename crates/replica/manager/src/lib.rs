@@ -95,9 +95,8 @@ pub use mirrored::{CopyError, LogEnd};
 pub use offsets::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{
-    AbortedTransaction, EpochEnd, FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, Marker, Origin,
-    ProducerState, RemoteReplica, TransactionEnd, View, marker,
-    recovery::{REPORTS_TAG, encode_reports},
+    FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, RemoteReplica, View,
+    election::{REPORTS_TAG, encode_reports},
     standing::{ReachReport, STANDING_TAG, is_left_out},
 };
 pub use poll::LongPoll;

@@ -8,9 +8,10 @@ use std::{
 use bytes::Bytes;
 use ottla_config::Holding;
 use ottla_records::{Batch, BatchHeader};
-use ottla_replica_core::{BatchInfo, Partition, ProducerTable, TransactionEnd};
+use ottla_replica_core::Partition;
 use ottla_service::Alarm;
 use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, ReadError};
+use ottla_storage_core::{BatchInfo, ProducerTable, TransactionEnd};
 use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 

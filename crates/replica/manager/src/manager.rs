@@ -7,7 +7,7 @@ use ottla_config::{BrokerConfig, Creator, MemoryPart, StateMemory};
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Metrics, Traffic};
 use ottla_records::validate::Inspector;
-use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, recovery::LogReport};
+use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, election::LogReport};
 use ottla_service::{Alarm, Worker};
 use ottla_storage::{Fault, Log, LogDir, MAX_DISK_THREADS, in_parallel};
 use ottla_types::{

@@ -3,8 +3,9 @@
 use std::{path::PathBuf, sync::Arc};
 
 use ottla_records::{Batch, BatchBuilder, Stamped};
-use ottla_replica_core::{BatchInfo, CopiedLog, Effects, Marker, TransactionEnd, marker};
+use ottla_replica_core::{CopiedLog, Effects};
 use ottla_storage::Log;
+use ottla_storage_core::{BatchInfo, Marker, TransactionEnd, marker};
 use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::{DiskState, FrameRef, Replica, Ticket, replica::Locked};

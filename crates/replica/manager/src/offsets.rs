@@ -3,8 +3,9 @@
 use std::{sync::Arc, task::Poll};
 
 use ottla_records::Room;
-use ottla_replica_core::{LeaderEpochs, View};
+use ottla_replica_core::View;
 use ottla_storage::TimestampHit;
+use ottla_storage_core::LeaderEpochs;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{ReadAs, RemoteLogs, Replica};

@@ -8,8 +8,9 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use ottla_replica_core::{AbortedTransaction, Effects, ProducerTable};
+use ottla_replica_core::Effects;
 use ottla_storage::{Fault, Log};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::Offset;
 
 pub(crate) use self::memory::ProducerMemory;

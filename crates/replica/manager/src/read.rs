@@ -7,8 +7,9 @@ use std::{
 
 use bytes::Bytes;
 use ottla_net::{Part, blocking::block_in_place_if};
-use ottla_replica_core::{AbortedTransaction, EpochEnd, FetchPosition, View};
+use ottla_replica_core::{FetchPosition, View};
 use ottla_storage::{self as storage, Lease, Slice};
+use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;
 

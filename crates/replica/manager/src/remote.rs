@@ -13,7 +13,8 @@ use std::{ops::Range, sync::Arc, task::Poll};
 use bytes::Bytes;
 use ottla_config::TopicTiering;
 use ottla_net::Part;
-use ottla_replica_core::{AbortedTransaction, FetchPosition, LeaderEpochs, Lineage, RemoteHead, View};
+use ottla_replica_core::{FetchPosition, View};
+use ottla_storage_core::{AbortedTransaction, LeaderEpochs, Lineage, RemoteHead};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic};
 use smallvec::SmallVec;
 

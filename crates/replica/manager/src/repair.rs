@@ -10,9 +10,10 @@ use std::{
 
 use ottla_replica_core::{
     Event,
-    repair::{Copied, Facts, Repair, Step},
+    repair::{Facts, Repair, Step},
 };
 use ottla_storage::{Damage, Fault, Log};
+use ottla_storage_core::Copied;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
 pub use self::sources::REPAIR_TAG;

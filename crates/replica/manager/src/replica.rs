@@ -13,8 +13,9 @@ use arc_swap::{ArcSwap, Guard};
 use ottla_config::{Holding, TopicConfig};
 use ottla_metrics::Traffic;
 use ottla_records::Batch;
-use ottla_replica_core::{EpochEnd, Partition, ProducerTable, RemoteReplica, Role, View, WaitingAcks};
+use ottla_replica_core::{Partition, RemoteReplica, Role, View, WaitingAcks};
 use ottla_storage::{Fault, Log, LogReader, ReadError};
+use ottla_storage_core::{EpochEnd, ProducerTable};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
 };

@@ -1,6 +1,6 @@
 //! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
 //!
-//! The rules are in `ottla_replica_core::retention`. Leaders and followers delete their own segments. Of a
+//! The rules are in `ottla_storage_core::retention`. Leaders and followers delete their own segments. Of a
 //! tiered log, only copied segments go, and their records stay readable. A check of all logs reads only
 //! memory. Long checks are followed by long pauses, so checks take about one percent of a processor's time at
 //! most.
@@ -15,12 +15,13 @@ use std::{
 };
 
 use ottla_config::TopicConfig;
-use ottla_replica_core::{
-    Effects, Event, Lineage,
-    retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
-};
+use ottla_replica_core::{Effects, Event};
 use ottla_service::Alarm;
 use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
+use ottla_storage_core::{
+    Lineage,
+    retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
+};
 use ottla_types::{Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;
 
@@ -244,7 +245,7 @@ impl Replica {
             }
         }
         let partition = &owned.partition;
-        let log = StoredLog::of(partition, &segments);
+        let log = partition.stored_log(&segments);
         let settings = self.settings.load();
         let is_spared = settings.cleanup_compact && self.remote().is_some_and(|it| it.spares_restored());
         let mut limits = if is_spared { RetentionLimits::NONE } else { limits(&settings) };

@@ -3,8 +3,8 @@
 use std::{path::Path, sync::Arc};
 
 use ottla_config::{BrokerConfig, Overrides, TopicConfig};
-use ottla_replica_core::compaction::CleaningLimits;
 use ottla_storage::LogConfig;
+use ottla_storage_core::compaction::CleaningLimits;
 use ottla_types::fixed_topic_configs;
 
 /// Returns the settings of a topic with the configs `own`. The fixed configs of an internal topic win over

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use ottla_records::BatchBuilder;
-use ottla_replica_core::{AppendRefusal, Origin, TransactionEnd, marker};
+use ottla_replica_core::AppendRefusal;
+use ottla_storage_core::{Origin, TransactionEnd, marker};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
 use crate::{AppendOptions, Replica, Ticket};

@@ -8,8 +8,9 @@ use std::{fs, os::unix::fs::FileExt, process::Command, sync::Arc, thread, time::
 use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_records::BatchBuilder;
 use ottla_replica_core::FollowerFetch;
-use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager};
-use ottla_storage::{Collect, Family, Loss};
+use ottla_replica_manager::{AppendOptions, Replica, ReplicaManager};
+use ottla_storage::{Collect, Family};
+use ottla_storage_core::{Origin, recovery::Loss};
 use ottla_types::Millis;
 use support::{Node, batch};
 

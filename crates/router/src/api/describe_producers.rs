@@ -13,8 +13,9 @@ use ottla_codec::messages::{
     describe_producers_response::{PartitionResponse, ProducerState as WireState, TopicResponse},
 };
 use ottla_controller_core::check_topic_name;
-use ottla_replica_manager::{ProducerState, ReplicaManager};
+use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::acl::{Operation, Resource};
+use ottla_storage_core::ProducerState;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{

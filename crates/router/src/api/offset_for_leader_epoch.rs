@@ -14,8 +14,9 @@ use ottla_codec::messages::{
     offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult},
 };
 use ottla_metadata::ImageCell;
-use ottla_replica_manager::{EpochEnd, HostedTopic, ReplicaManager};
+use ottla_replica_manager::{HostedTopic, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
+use ottla_storage_core::EpochEnd;
 use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext, topics::topic_ref::TopicRef};

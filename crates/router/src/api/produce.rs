@@ -51,9 +51,10 @@ use ottla_records::{
 };
 use ottla_replica_core::refused::{Refused, Stream};
 use ottla_replica_manager::{
-    AppendOptions, Appended, FrameRef, HostedTopic, Origin, ProduceRefusal, ReplicaManager, Ticket,
+    AppendOptions, Appended, FrameRef, HostedTopic, ProduceRefusal, ReplicaManager, Ticket,
 };
 use ottla_security_core::acl::{Operation, Resource};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId, millis};
 use parking_lot::Mutex;
 use tracing::debug;

@@ -7,7 +7,8 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
-use ottla_storage::{Collect, Loader, Log, Loss, Salvage};
+use ottla_storage::{Collect, Loader, Log, Salvage};
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{Clock, TopicPartition, UNCLEAN_ELECTION_COMMAND};
 
 use super::check::{verify_all, with_logs};

@@ -3,7 +3,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use ottla_replica_core::AbortedTransaction;
+use ottla_storage_core::AbortedTransaction;
 use ottla_types::Offset;
 
 use crate::{codec::Reader, fault::Fault, log::Log, names, reader::LogReader, store::Family};

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_replica_core::recovery::{Expected, Gaps, Judgement, Loss};
+use ottla_storage_core::recovery::{Expected, Gaps, Judgement, Loss};
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{

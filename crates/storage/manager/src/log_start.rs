@@ -6,7 +6,7 @@
 use std::{fs, io, path::Path};
 
 use bytes::Bytes;
-use ottla_replica_core::ProducerTable;
+use ottla_storage_core::ProducerTable;
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, ops::ControlFlow};
 
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{

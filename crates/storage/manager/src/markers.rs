@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader, Stamped};
-use ottla_replica_core::{
+use ottla_storage_core::{
     LeaderEpochs, ProducerTable, TransactionEnd,
     recovery::{LostMarkers, Outcomes, Substitutes, filler},
 };

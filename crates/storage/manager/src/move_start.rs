@@ -1,7 +1,7 @@
 //! Moves the local or the remote start of a log.
 
 use bytes::Bytes;
-use ottla_replica_core::RemoteHead;
+use ottla_storage_core::RemoteHead;
 use ottla_types::Offset;
 
 use crate::{

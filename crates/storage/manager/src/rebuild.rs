@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_replica_core::recovery::{self, Expected, Judgement, judge};
+use ottla_storage_core::recovery::{self, Expected, Judgement, judge};
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};
 

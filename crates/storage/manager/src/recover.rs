@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId};
 use rustix::fs::{Advice, fadvise};
 

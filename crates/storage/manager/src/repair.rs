@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_replica_core::repair::Copied;
+use ottla_storage_core::Copied;
 use ottla_types::Offset;
 
 use crate::{

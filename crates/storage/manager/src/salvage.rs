@@ -6,7 +6,7 @@
 use std::{fmt, ops::Range, sync::Arc};
 
 use ottla_records::Stamped;
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::{

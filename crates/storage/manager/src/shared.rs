@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_metrics::Timings;
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{Clock, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::BatchHeader;
-use ottla_replica_core::{EpochEnd, LeaderEpochs};
+use ottla_storage_core::{EpochEnd, LeaderEpochs};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{

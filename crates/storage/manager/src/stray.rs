@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_replica_core::{EpochEnd, recovery::Loss};
+use ottla_storage_core::{EpochEnd, recovery::Loss};
 use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{

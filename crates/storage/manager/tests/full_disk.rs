@@ -6,9 +6,8 @@ mod support;
 use std::{fs, os::unix::fs::FileExt, path::Path, process::Command, sync::Arc};
 
 use ottla_records::{Codec, Producer, Stamped};
-use ottla_storage::{
-    Collect, DirOptions, Family, Fault, Log, LogConfig, LogDir, Loss, SegmentRewrite, Transfers,
-};
+use ottla_storage::{Collect, DirOptions, Family, Fault, Log, LogConfig, LogDir, SegmentRewrite, Transfers};
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{SystemClock, TopicPartition};
 use support::{TestDir, batch, meta, partition, read_all, simple, topic_id};
 

@@ -23,7 +23,7 @@ use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_config::{BrokerConfig, Overrides, TopicConfig};
 use ottla_metadata::{Image, Topic};
-use ottla_replica_core::retention::RetentionLimits;
+use ottla_storage_core::retention::RetentionLimits;
 use ottla_tiered_core::{RemoteSegment, scan::Chain};
 use ottla_types::{LeaderEpoch, Millis, TRANSACTIONS_TOPIC, TopicId, TopicPartitionId};
 

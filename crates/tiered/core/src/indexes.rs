@@ -11,7 +11,7 @@ mod parts;
 mod tests;
 
 use bytes::Bytes;
-use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 

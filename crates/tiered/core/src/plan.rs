@@ -5,7 +5,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_replica_core::{
+use ottla_storage_core::{
     Lineage,
     retention::{RetentionLimits, StoredLog, StoredSegment},
 };

@@ -7,7 +7,7 @@ mod tests;
 
 use std::ops::Range;
 
-use ottla_replica_core::Lineage;
+use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
 pub use self::{

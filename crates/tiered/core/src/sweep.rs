@@ -7,7 +7,7 @@ mod topics;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_replica_core::{Lineage, retention::RetentionLimits};
+use ottla_storage_core::{Lineage, retention::RetentionLimits};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 pub use self::{

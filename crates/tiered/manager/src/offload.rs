@@ -6,7 +6,7 @@
 use std::{collections::HashMap, mem, sync::Arc};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use ottla_replica_core::Lineage;
+use ottla_storage_core::Lineage;
 use ottla_tiered_core::{RemoteSegment, SegmentId, Segments};
 use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute, millis};
 use parking_lot::Mutex;

@@ -26,9 +26,9 @@ use std::{
 
 use ottla_bucket::{Bucket, Buffers};
 use ottla_config::RemoteConfig;
-use ottla_replica_core::{LeaderEpochs, Lineage, RemoteHead};
 use ottla_replica_manager::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
 use ottla_service::spawn_job_on;
+use ottla_storage_core::{LeaderEpochs, Lineage, RemoteHead};
 use ottla_tiered_core::Segments;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;

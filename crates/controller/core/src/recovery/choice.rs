@@ -8,7 +8,8 @@
 use std::cmp::Reverse;
 
 use ottla_metadata::Partition;
-use ottla_replica_core::recovery::{LogReport, Loss};
+use ottla_replica_core::election::LogReport;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::NodeId;
 
 /// Knowledge about one replica.

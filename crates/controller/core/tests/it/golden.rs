@@ -10,10 +10,11 @@ use ottla_controller_core::{
     Asker, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
 };
 use ottla_metadata::Fact;
-use ottla_replica_core::recovery::{LogReport, Loss, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
+use ottla_replica_core::election::{LogReport, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
 use ottla_replica_core::standing::{ReachReport, STANDING_TAG};
 use ottla_security_core::{Principal, quotas::Requester};
 use ottla_state_machine::{Ctx, Machine, Token};
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{Millis, TopicPartitionId};
 use uuid::Uuid;
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, Codec, NO_SEQUENCE, Producer};
-use ottla_replica_manager::Origin;
 use ottla_state_machine::{Marker, Refusal, Transactional};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 
 use super::Driver;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::Image;
-use ottla_replica_core::{BatchInfo, Origin, TransactionEnd};
 use ottla_state_machine::{Coordinator, Decision, DecisionOf, Marker, Refusal, Shard, Token, Transactional};
+use ottla_storage_core::{BatchInfo, Origin, TransactionEnd};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{Broker, Client};
@@ -293,7 +293,7 @@ pub(crate) fn marker_batch(
     (producer_id, epoch): (i64, i16),
     Marker { commit, coordinator_epoch, transaction_version }: Marker,
 ) -> (Origin, Batch) {
-    use ottla_replica_core::Marker::{Abort, Commit};
+    use ottla_storage_core::Marker::{Abort, Commit};
     let end = TransactionEnd { marker: if commit { Commit } else { Abort }, coordinator_epoch };
     let mut batch = own_batch(env, tp, 1, Payload::End(end));
     batch.facts = BatchInfo { producer_id, epoch, transactional: true, control: true, ..batch.facts };
@@ -314,7 +314,7 @@ fn load<C: Coordinator>(core: &mut C, log: &Log, end: Offset) {
             }
             Payload::End(_) => {
                 if let Some(end) = batch.stored_end() {
-                    core.load_marker(facts.producer_id, end.marker == ottla_replica_core::Marker::Commit);
+                    core.load_marker(facts.producer_id, end.marker == ottla_storage_core::Marker::Commit);
                 }
             }
             Payload::Values(_) | Payload::Copies { .. } | Payload::DeadLetters { .. } => {}

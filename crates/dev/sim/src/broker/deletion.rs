@@ -4,7 +4,7 @@
 //! segment of one byte.
 
 use ottla_metadata::Image;
-use ottla_replica_core::retention::{RetentionLimits, StoredLog};
+use ottla_storage_core::retention::RetentionLimits;
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::{Broker, Client};
@@ -78,7 +78,7 @@ impl Broker {
             let Some(limits) = retention(&self.image, tp.topic) else { continue };
             let Some(log) = self.disk.logs.get_mut(tp) else { continue };
             let segments = log.segments();
-            let mut stored = StoredLog::of(&replica.partition, &segments);
+            let mut stored = replica.partition.stored_log(&segments);
             if env.has(PlantedFault::DeleteUncommitted) {
                 stored.high_watermark = log.end();
             }

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use ottla_replica_core::{Brokers, Effects, Event, HeldLog, LeaderTerm, RemoteHead};
+use ottla_replica_core::{Brokers, Effects, Event, HeldLog, LeaderTerm};
 use ottla_state_machine::Marker;
+use ottla_storage_core::RemoteHead;
 use ottla_tiered_core::{
     repair::{Step, drop_late_copies, plan, resumed_head},
     scan::Chain,

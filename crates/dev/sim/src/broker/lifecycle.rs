@@ -8,9 +8,10 @@ use ottla_codec::{
 };
 use ottla_controller_core::{Answer, Command, registration_request};
 use ottla_replica_core::{
-    recovery::{LogReport, Loss, REPORTS_TAG, encode_reports},
+    election::{LogReport, REPORTS_TAG, encode_reports},
     standing::STANDING_TAG,
 };
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{ErrorCode, Millis};
 
 use super::{Broker, Purpose, dirs::log_dir, requests::RETRY_MS};

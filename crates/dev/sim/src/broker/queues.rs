@@ -4,7 +4,7 @@ mod writes;
 
 use std::sync::Arc;
 
-use ottla_replica_core::{AbortedBatches, Partition};
+use ottla_replica_core::Partition;
 use ottla_share_core::{
     DeadLetterSettings, DeliverySettings, LogHistory, RecordState, ReleaseDelay, ShareKey, StateBatch,
     StoredState,
@@ -12,6 +12,7 @@ use ottla_share_core::{
     errors::is_missing,
     state::{Command, Read},
 };
+use ottla_storage_core::AbortedBatches;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{Broker, Client, share_states::StateResult};

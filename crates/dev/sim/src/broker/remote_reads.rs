@@ -4,7 +4,8 @@
 
 use std::ops::Range;
 
-use ottla_replica_core::{AbortedTransaction, Event, Lineage, Partition, RemoteHead};
+use ottla_replica_core::{Event, Partition};
+use ottla_storage_core::{AbortedTransaction, Lineage, RemoteHead};
 use ottla_tiered_core::{Found, Segments};
 use ottla_types::{ErrorCode, Offset, TopicPartitionId};
 

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use ottla_replica_core::{
     Event,
-    repair::{Copied, Facts, Repair, Served, SourceRead, Step, is_candidate, sources},
+    repair::{Facts, Repair, Served, SourceRead, Step, is_candidate, sources},
 };
+use ottla_storage_core::Copied;
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
 use super::{Asked, Broker, hosting::rules};

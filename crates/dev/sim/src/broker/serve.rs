@@ -1,6 +1,7 @@
 //! Requests that brokers serve: Produce, and Fetch with long polls.
 
-use ottla_replica_core::{Origin, View, refused::Stream};
+use ottla_replica_core::{View, refused::Stream};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
 
 use super::{Broker, Client};

@@ -10,10 +10,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_replica_core::{
-    Event, Partition, SegmentEnd,
-    retention::{RetentionLimits, StoredLog},
-};
+use ottla_replica_core::{Event, Partition};
+use ottla_storage_core::{SegmentEnd, retention::RetentionLimits};
 use ottla_tiered_core::{
     Catalog, CopyLag, LocalLog, Record, RemoteSegment, SegmentId, SegmentState, Segments,
     sweep::{Expiry, Sweep, retirements},
@@ -159,7 +157,7 @@ fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &
         segments.verified_end(&lineage, segments.copied_end(&lineage), &|_| true, 1).0
     };
     let files = log.stored_files();
-    let stored = StoredLog::of(&replica.partition, &files);
+    let stored = replica.partition.stored_log(&files);
     let limits = RetentionLimits { ms: -1, bytes: env.rng.between(0, 16) };
     let Some(expired) = stored.offloaded(limits, env.wall, copied_end.min(log.recovery_point())) else {
         return;
@@ -182,7 +180,8 @@ fn copy_job(
     log: &Log,
     (base, end): (Offset, Offset),
 ) -> Job {
-    let state = SegmentEnd::of(partition, end, partition.producers().aborted(base, end).collect());
+    let aborted = partition.producers().aborted(base, end).collect();
+    let state = SegmentEnd::of(partition.epochs(), partition.producers(), end, aborted);
     let segment = RemoteSegment {
         id: SegmentId(Uuid::from_u64_pair(env.rng.next(), env.id())),
         topic: Arc::clone(topic),

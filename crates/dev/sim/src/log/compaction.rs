@@ -7,8 +7,9 @@ use std::hash::RandomState;
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, DEFAULT_RECORD_LIMIT, Producer};
-use ottla_replica_core::{
-    Marker, Partition, TransactionEnd,
+use ottla_replica_core::Partition;
+use ottla_storage_core::{
+    Marker, TransactionEnd,
     compaction::{
         BatchOutcome, Cleaning, CleaningFacts, CleaningLimits, LogFacts, OffsetMap, SegmentFacts, assess,
     },

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_replica_core::repair::Copied;
+use ottla_storage_core::Copied;
 use ottla_types::{ErrorCode, Offset};
 
 use super::{Batch, File, Log};

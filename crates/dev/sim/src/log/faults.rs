@@ -2,7 +2,7 @@
 //!
 //! A fault happens while no process runs. It can leave gaps, which the recovery must notice.
 
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::Offset;
 
 use super::Log;

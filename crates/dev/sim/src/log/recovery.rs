@@ -2,7 +2,7 @@
 //!
 //! Simulates `recover.rs` and `rebuild.rs` of `ottla-storage`.
 
-use ottla_replica_core::recovery::{Expected, Gaps, Judgement, Loss, Segment, judge};
+use ottla_storage_core::recovery::{Expected, Gaps, Judgement, Loss, Segment, judge};
 use ottla_types::Offset;
 
 use super::{File, Log};

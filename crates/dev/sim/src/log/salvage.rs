@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use ottla_replica_core::{
+use ottla_storage_core::{
     BatchInfo, EpochEnd,
     recovery::{Loss, LostMarkers, Outcomes, Substitute},
 };

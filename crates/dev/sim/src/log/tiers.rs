@@ -3,7 +3,7 @@
 //! The log remembers its remote batches, so that the oracle knows which records the replica stands for. The
 //! broker reads them only from the bucket. `oracle/tiers.rs` checks that the bucket has them.
 
-use ottla_replica_core::{
+use ottla_storage_core::{
     LeaderEpochs, RemoteHead,
     recovery::{LostMarkers, Outcomes},
     retention::StoredSegment,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_replica_core::Marker;
+use ottla_storage_core::Marker;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::mirror::STATE;
 use ottla_groups::Record;
-use ottla_replica_core::Marker;
+use ottla_storage_core::Marker;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, compaction::has_removed, partition::History, wrong};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_replica_core::BatchInfo;
+use ottla_storage_core::BatchInfo;
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
 use super::{Oracle, partition::has_same_sequences};

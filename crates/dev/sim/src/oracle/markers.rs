@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ottla_replica_core::Marker;
+use ottla_storage_core::Marker;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, wrong};

@@ -50,7 +50,7 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_replica_core::repair::Copied;
+use ottla_storage_core::Copied;
 use ottla_types::{LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, TopicPartitionId};
 
 use crate::{

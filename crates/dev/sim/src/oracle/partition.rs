@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::LeaderRecoveryState;
-use ottla_replica_core::BatchInfo;
+use ottla_storage_core::BatchInfo;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, copies::Copies, durability::Durability, unclean::Unclean, wrong};

@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_groups::Record;
-use ottla_replica_core::Marker;
+use ottla_storage_core::Marker;
 use ottla_transactions::Record as StateRecord;
 use ottla_types::{Offset, ProducerEpoch, ProducerId, TopicPartitionId};
 

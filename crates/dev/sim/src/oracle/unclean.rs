@@ -16,7 +16,8 @@ use std::{
 
 use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::{Fact, Image, Partition, directory};
-use ottla_replica_core::recovery::{LogReport, Loss};
+use ottla_replica_core::election::LogReport;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId, is_internal_topic};
 
 use super::{

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::Partition;
-use ottla_replica_core::recovery::Loss;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{NodeId, TopicPartitionId};
 
 use super::{Disks, Oracle};

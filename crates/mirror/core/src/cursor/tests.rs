@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use ottla_records::BatchBuilder;
-use ottla_replica_core::LeaderEpochs;
+use ottla_storage_core::LeaderEpochs;
 use proptest::prelude::*;
 
 use super::*;

@@ -8,9 +8,10 @@ use ottla_codec::messages::{
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
 use ottla_mirror_core::{Change, Cursor, Problem, SourceLog, next_epoch_to_ask};
-use ottla_replica_core::{CopiedLog, EpochEnd};
+use ottla_replica_core::CopiedLog;
 use ottla_replica_manager::{CopyError, LogEnd};
 use ottla_service::block_in_place;
+use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, TopicPartition, TopicPartitionId};
 use tracing::warn;
 

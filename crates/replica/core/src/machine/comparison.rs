@@ -4,11 +4,12 @@
 //! accepts each older epoch. The follower may then have records of a replaced leader, with their producers
 //! and transactions.
 
+use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition};
 use crate::{
-    EpochEnd, FollowerFetch,
+    FollowerFetch,
     fetcher::{Position, START_BEFORE_REFILL},
 };
 
@@ -97,10 +98,11 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use ottla_storage_core::LeaderEpochs;
     use ottla_types::Millis;
 
     use super::*;
-    use crate::{BrokerRegistration, Brokers, Event, LeaderEpochs, LeaderTerm, Rules};
+    use crate::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
 
     fn on(partition: &mut Partition, event: Event) -> Effects {
         let mut effects = Effects::default();

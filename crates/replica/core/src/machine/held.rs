@@ -3,10 +3,11 @@
 //! Such a replica is held: it follows itself, and serves nothing. A write would reuse the offsets of remote
 //! records, and a read would reset the position of its consumer.
 
+use ottla_storage_core::{LeaderEpochs, Lineage, ProducerTable, RemoteHead, recovery::Loss};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Effects, Partition, Role, State};
-use crate::{LeaderEpochs, LeaderTerm, Lineage, ProducerTable, RemoteHead, recovery::Loss};
+use crate::LeaderTerm;
 
 /// Reason why an elected replica may lack records that the bucket has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,9 @@
 //! Inputs and outputs of a partition: events, effects and decisions.
 
+use ottla_storage_core::{EpochEnd, ProducerRefusal, ProducerTable, RemoteHead};
 use ottla_types::{ErrorCode, FinishedSwitch, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
-use crate::{
-    Brokers, EpochEnd, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm, ProducerRefusal, ProducerTable,
-    RemoteHead,
-};
+use crate::{Brokers, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm};
 
 /// Settings of the rules. They can change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

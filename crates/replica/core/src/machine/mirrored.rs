@@ -2,10 +2,10 @@
 //!
 //! The batches keep the source's leader epochs. The leader's own epoch is higher, and is in no log.
 
+use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd, reset_limit};
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset};
 
 use super::{AppendRefusal, Effects, Partition, State};
-use crate::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd, producers::reset_limit};
 
 /// The log of a leader, for a comparison with the source's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,10 +1,14 @@
 //! Queries about a partition, and access to its producers and verifications.
 
+use ottla_storage_core::{
+    EpochEnd, LeaderEpochs, ProducerTable,
+    retention::{StoredLog, StoredSegment},
+};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, ProducerEpoch, ProducerId};
 
 use super::{Partition, Role, State};
 use crate::{
-    EpochEnd, FetchPosition, IsrProposal, LeaderEpochs, ProducerTable, RemoteReplica, Verifications,
+    FetchPosition, IsrProposal, RemoteReplica, Verifications,
     replication::{FollowerCheck, Leader, Scrub},
 };
 
@@ -174,6 +178,16 @@ impl Partition {
         self.leader()?.awaited_sync
     }
 
+    /// Returns this replica's local log, which consists of `segments`, as the rules of retention see it.
+    pub fn stored_log<'a>(&self, segments: &'a [StoredSegment]) -> StoredLog<'a> {
+        StoredLog {
+            segments,
+            log_start: self.local_start(),
+            log_end: self.log_end(),
+            high_watermark: self.high_watermark(),
+        }
+    }
+
     /// Returns the leader's epoch while a reassignment waits for [`Event::Scrubbed`](crate::Event::Scrubbed).
     pub fn awaited_scrub(&self) -> Option<LeaderEpoch> {
         self.leader().filter(|leader| leader.scrub == Scrub::Awaited).map(|leader| leader.leader_epoch)
@@ -236,7 +250,9 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use crate::{LeaderEpochs, Partition, ProducerTable, Rules};
+    use ottla_storage_core::{LeaderEpochs, ProducerTable};
+
+    use crate::{Partition, Rules};
 
     #[test]
     fn starts_over_when_the_leader_has_deleted_all_it_has() {

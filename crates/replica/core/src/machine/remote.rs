@@ -3,10 +3,10 @@
 //! A follower only gets a log start that a leader has had. Once elected, it would delete the remote records
 //! before its log start.
 
+use ottla_storage_core::{Lineage, RemoteHead};
 use ottla_types::Offset;
 
 use super::{Effects, Partition};
-use crate::{Lineage, RemoteHead};
 
 impl Partition {
     /// Notes that the log has remote records from `start` on, before its local ones.
@@ -60,10 +60,11 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use ottla_storage_core::{AbortedTransaction, EpochEnd, LeaderEpochs, ProducerTable};
     use ottla_types::Millis;
 
     use super::*;
-    use crate::{AbortedTransaction, EpochEnd, Event, LeaderEpochs, ProducerTable, Rules};
+    use crate::{Event, Rules};
 
     /// Returns a follower with the remote offsets 5 to 20, and the local ones up to 30.
     fn tiered() -> Partition {

@@ -1,12 +1,10 @@
 //! A replica after a crash or with a loss, until it has caught up with a leader or leads (docs/adr/0081).
 
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{Millis, NO_LEADER, Offset};
 
 use super::{Effects, Partition, Role};
-use crate::{
-    fetcher::Position,
-    recovery::{LogReport, Loss},
-};
+use crate::{election::LogReport, fetcher::Position};
 
 impl Partition {
     /// Notes how the log was found at the start. `unclean` is true if the broker did not shut down cleanly.
@@ -149,10 +147,11 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use ottla_storage_core::LeaderEpochs;
     use ottla_types::NodeId;
 
     use super::*;
-    use crate::{Brokers, Event, LeaderEpochs, LeaderTerm, Rules};
+    use crate::{Brokers, Event, LeaderTerm, Rules};
 
     const SALVAGED: Loss = Loss::Salvaged { former_start: None, gap: 15 };
 

@@ -2,10 +2,10 @@
 //!
 //! An election that loses records can lose them, too. So each later leader looks for them.
 
+use ottla_storage_core::{ProducerState, resetting};
 use ottla_types::{FinishedSwitch, MirrorState, Offset, ProducerEpoch, ProducerId};
 
 use super::{Partition, State};
-use crate::{ProducerState, producers::resetting};
 
 impl Partition {
     /// Returns the finished switch whose markers this leader must write again. It refuses clients until then.

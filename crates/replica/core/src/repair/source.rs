@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use ottla_metadata::{Image, Partition};
+use ottla_storage_core::LeaderEpochs;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
-
-use crate::LeaderEpochs;
 
 /// Returns the replicas that `node` asks for the copy of a batch, in this order.
 pub fn sources(node: NodeId, assigned: &Partition, image: &Image) -> Vec<NodeId> {

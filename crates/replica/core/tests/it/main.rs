@@ -1,9 +1,4 @@
 //! The integration tests of this crate. They are one program, because each program takes time to link.
 
-mod compaction;
-mod memory;
 mod moves;
 mod partition;
-mod producers;
-mod properties;
-mod retention;

@@ -4,10 +4,10 @@ use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_replica_core::{
-    Admitted, BatchInfo, BrokerRegistration, Brokers, Effects, EpochEnd, Event, FollowerFetch, IsrAnswer,
-    IsrProposal, LeaderEpochs, LeaderTerm, Marker, Origin, Partition, ProducerTable, Role, Rules,
-    TransactionEnd,
+    Admitted, BrokerRegistration, Brokers, Effects, Event, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm,
+    Partition, Role, Rules,
 };
+use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Marker, Origin, ProducerTable, TransactionEnd};
 use ottla_types::{ErrorCode, Millis};
 use test_each_file::test_each_path;
 

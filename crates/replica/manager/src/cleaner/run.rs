@@ -6,11 +6,11 @@ use std::{
 
 use ottla_metrics::Gauge;
 use ottla_records::{BatchError, BatchHeader, DEFAULT_RECORD_LIMIT, record_limit, write_empty};
-use ottla_replica_core::compaction::{
-    BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
-};
 use ottla_service::Alarm;
 use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfer, Transfers};
+use ottla_storage_core::compaction::{
+    BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
+};
 use ottla_types::Offset;
 
 use super::{Taken, is_full, pace::Pace};

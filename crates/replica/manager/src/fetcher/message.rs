@@ -8,7 +8,8 @@ use ottla_codec::messages::{
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_replica_core::{EpochEnd, fetcher::SessionRequest};
+use ottla_replica_core::fetcher::SessionRequest;
+use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::registry::Registry;

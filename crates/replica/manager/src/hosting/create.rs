@@ -5,8 +5,9 @@ use std::sync::{Arc, atomic::Ordering};
 use ottla_config::TopicConfig;
 use ottla_metadata::{Image, Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
-use ottla_replica_core::{LeaderEpochs, Partition, hosting::FoundCopy, recovery::Loss};
+use ottla_replica_core::{Partition, hosting::FoundCopy};
 use ottla_storage::Log;
+use ottla_storage_core::{LeaderEpochs, recovery::Loss};
 use ottla_types::{ErrorCode, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_config::{Creator, Holding, StateKind, StateMemory};
-use ottla_replica_core::{PRODUCER_BYTES, ProducerTable};
+use ottla_storage_core::{PRODUCER_BYTES, ProducerTable};
 use ottla_types::{Clock, Millis, NO_PRODUCER_ID, ProducerId};
 
 use super::CHEAP_SNAPSHOT;

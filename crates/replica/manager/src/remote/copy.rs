@@ -7,11 +7,11 @@ use std::{
 };
 
 use ottla_records::BatchHeader;
-use ottla_replica_core::{
+use ottla_storage::{Fault, Piece, SealedSegment, Transfers};
+use ottla_storage_core::{
     Lineage, SegmentEnd,
     retention::{RetentionLimits, StoredSegment},
 };
-use ottla_storage::{Fault, Piece, SealedSegment, Transfers};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 
 use crate::{DiskState, Replica, replica::Owned, retention};
@@ -94,7 +94,8 @@ impl Replica {
                 return None;
             }
             let aborted = self.aborted_in(owned, offsets.clone())?;
-            let end = SegmentEnd::of(&owned.partition, offsets.end, aborted);
+            let end =
+                SegmentEnd::of(owned.partition.epochs(), owned.partition.producers(), offsets.end, aborted);
             let size = sealed.size();
             let replica = Arc::clone(self);
             Some(SegmentCopy { offsets, size, end, replica, sealed })

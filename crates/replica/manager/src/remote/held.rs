@@ -3,15 +3,16 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_records::{Batch, BatchBuilder, Stamped};
-use ottla_replica_core::{
-    BatchInfo, Doubt, Effects, Event, HeldLog, Marker, ProducerTable, RemoteHead, TransactionEnd,
+use ottla_replica_core::{Doubt, Effects, Event, HeldLog};
+use ottla_storage_core::{
+    BatchInfo, Marker, ProducerTable, RemoteHead, TransactionEnd, marker,
     recovery::{self, LostMarkers, Outcomes, Substitutes},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{DiskState, Replica, marker, replica::Owned};
+use crate::{DiskState, Replica, replica::Owned};
 
 /// The end of a transaction that is open after the last copied segment.
 const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };

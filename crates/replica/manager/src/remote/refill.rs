@@ -3,7 +3,8 @@
 //! Each step waits for the disk. It returns `None` if the hold is over, or if the disk fails or is full.
 
 use ottla_records::Stamped;
-use ottla_replica_core::{BatchInfo, Event};
+use ottla_replica_core::Event;
+use ottla_storage_core::BatchInfo;
 use ottla_types::{Offset, is_protected_topic};
 
 use crate::{Held, Replica};

@@ -10,11 +10,9 @@ use ottla_codec::messages::{
     fetch_response::PartitionData,
 };
 use ottla_records::batches_lenient;
-use ottla_replica_core::{
-    Lineage,
-    repair::{Served, SourceRead, is_candidate, sources},
-};
+use ottla_replica_core::repair::{Served, SourceRead, is_candidate, sources};
 use ottla_service::spawn_job_on;
+use ottla_storage_core::Lineage;
 use ottla_types::{ErrorCode, NodeId, Offset};
 use tokio::runtime::Handle;
 

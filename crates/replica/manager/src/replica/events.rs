@@ -4,10 +4,9 @@ use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
 use ottla_net::blocking;
-use ottla_replica_core::{
-    Effects, Event, FollowerFetch, Partition, ProducerTable, RemoteHead, ReplicaLog, Role, View,
-};
+use ottla_replica_core::{Effects, Event, FollowerFetch, Partition, ReplicaLog, Role, View};
 use ottla_storage::Log;
+use ottla_storage_core::{ProducerTable, RemoteHead};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 
 use super::{Owned, Replica, waiting::Wakeup};

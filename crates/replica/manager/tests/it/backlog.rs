@@ -8,7 +8,8 @@ use std::{
 };
 
 use ottla_records::BatchBuilder;
-use ottla_replica_manager::{AppendOptions, LongPoll, Origin};
+use ottla_replica_manager::{AppendOptions, LongPoll};
+use ottla_storage_core::Origin;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, fs, sync::Arc, thread, time::Duration};
 use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_records::{BatchBuilder, Codec};
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, Isolation, OffsetQuery, Origin, ReadAs, ReadRequest, Replica,
-    ReplicaManager,
+    AppendOptions, FetchPosition, Isolation, OffsetQuery, ReadAs, ReadRequest, Replica, ReplicaManager,
 };
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Offset};
 use proptest::prelude::*;
 

@@ -29,9 +29,10 @@ use ottla_codec::{
 use ottla_metadata::{Fact, Image, directory};
 use ottla_net::peer::{Connections, PeerOptions};
 use ottla_replica_manager::{
-    AppendOptions, ControllerLink, LongPoll, Origin, ReplicaManager, ReplicaOptions, ReplicationParts,
+    AppendOptions, ControllerLink, LongPoll, ReplicaManager, ReplicaOptions, ReplicationParts,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
+use ottla_storage_core::Origin;
 use ottla_types::{Clock, ErrorCode, TopicPartition};
 use parking_lot::Mutex;
 use uuid::Uuid;

@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, FollowerFetch, Isolation, LongPoll, OffsetQuery, Origin, ReadAs,
-    ReadRequest, Replica, Ticket,
+    AppendOptions, FetchPosition, FollowerFetch, Isolation, LongPoll, OffsetQuery, ReadAs, ReadRequest,
+    Replica, Ticket,
 };
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Millis, Offset};
 use tokio::time::Instant;
 

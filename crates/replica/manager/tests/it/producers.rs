@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ottla_config::{Creator, StateMemory};
-use ottla_replica_core::PRODUCER_BYTES;
-use ottla_replica_manager::{AppendOptions, Origin, ProduceRefusal, Replica, ReplicaManager};
+use ottla_replica_manager::{AppendOptions, ProduceRefusal, Replica, ReplicaManager};
+use ottla_storage_core::{Origin, PRODUCER_BYTES};
 use ottla_types::Millis;
 
 use crate::{

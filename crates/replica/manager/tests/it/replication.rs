@@ -9,7 +9,8 @@ use std::{
 use bytes::Bytes;
 use ottla_metadata::directory;
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_manager::{AppendOptions, Origin, Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, Replica, ReplicaManager, Ticket};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 

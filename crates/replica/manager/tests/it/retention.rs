@@ -4,10 +4,10 @@ use std::{sync::Arc, thread, time::Duration};
 
 use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, Isolation, OffsetQuery, Origin, ReadAs, ReadRequest, Replica,
-    ReplicaManager,
+    AppendOptions, FetchPosition, Isolation, OffsetQuery, ReadAs, ReadRequest, Replica, ReplicaManager,
 };
 use ottla_storage::Family;
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Offset};
 
 use crate::support::{Node, batch_at, idempotent};

@@ -3,7 +3,8 @@
 use std::{fs, path::Path, sync::Arc};
 
 use ottla_codec::persisted::metadata::NoOpRecord;
-use ottla_replica_manager::{AppendOptions, Origin, ReplicaManager};
+use ottla_replica_manager::{AppendOptions, ReplicaManager};
+use ottla_storage_core::Origin;
 
 use crate::support::{Node, batch};
 

@@ -1,10 +1,8 @@
 //! Transactions on a leader and its follower, also after a restart.
 
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_manager::{
-    AbortedTransaction, AppendOptions, FetchPosition, Marker, Origin, ReadAs, ReadRequest, Replica,
-    TransactionEnd,
-};
+use ottla_replica_manager::{AppendOptions, FetchPosition, ReadAs, ReadRequest, Replica};
+use ottla_storage_core::{AbortedTransaction, Marker, Origin, TransactionEnd};
 use ottla_types::{ErrorCode, Offset};
 
 use crate::cluster::Cluster;

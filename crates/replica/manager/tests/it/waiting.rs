@@ -8,7 +8,8 @@ use std::{
 };
 
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
-use ottla_replica_manager::{AppendOptions, Changes, LongPoll, Origin, Replica, ReplicaManager};
+use ottla_replica_manager::{AppendOptions, Changes, LongPoll, Replica, ReplicaManager};
+use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::Instant;

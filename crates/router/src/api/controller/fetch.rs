@@ -25,8 +25,8 @@ use ottla_codec::{
 };
 use ottla_metadata::ImageCell;
 use ottla_raft::SnapshotId;
-use ottla_replica_core::{EpochEnd, LeaderEpochs};
 use ottla_security_core::acl::{Operation, Resource};
+use ottla_storage_core::{EpochEnd, LeaderEpochs};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, METADATA_TOPIC, Offset, TopicId, WarnOnce, millis, warn_once,
 };

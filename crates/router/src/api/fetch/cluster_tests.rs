@@ -29,9 +29,10 @@ use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, Resou
 use ottla_net::{Part, peer::PeerOptions};
 use ottla_records::{BatchBuilder, validate::Inspector};
 use ottla_replica_manager::{
-    AppendOptions, Appended, Origin, ProduceRefusal, Replica, ReplicaManager, ReplicaOptions,
+    AppendOptions, Appended, ProduceRefusal, Replica, ReplicaManager, ReplicaOptions,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
+use ottla_storage_core::Origin;
 use ottla_types::{Clock, ErrorCode, Millis, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicId};
 use uuid::Uuid;
 

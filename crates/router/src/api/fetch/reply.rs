@@ -3,7 +3,8 @@
 use bytes::{BufMut, BytesMut};
 use ottla_codec::{EncodeError, ErrorCodes, put_varint};
 use ottla_net::{Frame, Part};
-use ottla_replica_manager::{AbortedTransaction, EpochEnd, Fetched, REPAIR_TAG};
+use ottla_replica_manager::{Fetched, REPAIR_TAG};
+use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
 

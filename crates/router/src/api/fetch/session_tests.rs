@@ -14,8 +14,9 @@ use ottla_codec::{
 use ottla_metadata::{Fact, Image};
 use ottla_metrics::Flow;
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_manager::{AppendOptions, Marker, Origin, Replica, TransactionEnd};
+use ottla_replica_manager::{AppendOptions, Replica};
 use ottla_security_core::acl::Operation;
+use ottla_storage_core::{Marker, Origin, TransactionEnd};
 use ottla_types::{ErrorCode, Offset};
 
 use super::{

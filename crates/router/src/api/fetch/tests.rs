@@ -14,7 +14,8 @@ use ottla_codec::{
     },
 };
 use ottla_net::{Frame, Part};
-use ottla_replica_manager::{AbortedTransaction, EpochEnd, REPAIR_TAG};
+use ottla_replica_manager::REPAIR_TAG;
+use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, TopicId};
 use proptest::prelude::*;
 use uuid::Uuid;

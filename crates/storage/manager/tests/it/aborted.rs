@@ -1,7 +1,7 @@
 //! Aborted transactions in the store.
 
-use ottla_replica_core::AbortedTransaction;
 use ottla_storage::{DirOptions, Log, LogConfig};
+use ottla_storage_core::AbortedTransaction;
 use ottla_types::Offset;
 
 use crate::support::{TestDir, partition, simple, topic_id};

@@ -3,8 +3,8 @@
 use std::{fs, sync::Arc};
 
 use bytes::Bytes;
-use ottla_replica_core::repair::Copied;
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir, LogReader};
+use ottla_storage_core::Copied;
 use ottla_types::{Clock, Offset};
 use proptest::prelude::*;
 

@@ -3,8 +3,8 @@
 use std::{fs, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use ottla_replica_core::EpochEnd;
-use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, Loss, MissingLog, PartitionLoader};
+use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
+use ottla_storage_core::{EpochEnd, recovery::Loss};
 use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 

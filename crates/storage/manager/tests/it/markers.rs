@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, fs, path::PathBuf, sync::Arc};
 
 use ottla_records::{Batch, BatchBuilder, BatchHeader, NO_SEQUENCE, Producer, Stamped};
-use ottla_replica_core::{BatchInfo, Marker, ProducerTable, TransactionEnd};
 use ottla_storage::{
     Collect, DirOptions, Fault, Loader, Log, LogConfig, LogDir, PartitionLoader, SegmentRewrite, Transfers,
 };
+use ottla_storage_core::{BatchInfo, Marker, ProducerTable, TransactionEnd};
 use ottla_types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::support::{self, STORE, TestDir, partition, simple, topic_id};

@@ -3,8 +3,8 @@
 use std::{fs, sync::Arc};
 
 use ottla_records::{Codec, Producer};
-use ottla_replica_core::{AbortedTransaction, LeaderEpochs, ProducerTable, RemoteHead};
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir};
+use ottla_storage_core::{AbortedTransaction, LeaderEpochs, ProducerTable, RemoteHead};
 use ottla_types::Offset;
 
 use crate::support::{TestDir, batch, partition, topic_id};

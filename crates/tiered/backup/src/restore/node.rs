@@ -12,9 +12,8 @@ use ottla_codec::{
 use ottla_config::mirror;
 use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
 use ottla_records::{Batch, BatchBuilder};
-use ottla_replica_core::{Marker, RemoteHead, TransactionEnd};
-use ottla_replica_manager::marker;
 use ottla_storage::{Fault, Log, LogDir};
+use ottla_storage_core::{Marker, RemoteHead, TransactionEnd, marker};
 use ottla_tiered_core::{Record, SegmentState, metadata_partition};
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId,

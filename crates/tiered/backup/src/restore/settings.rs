@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ottla_metadata::Topic;
-use ottla_replica_core::retention::RetentionLimits;
+use ottla_storage_core::retention::RetentionLimits;
 use ottla_tiered_manager::guards;
 use ottla_types::{Millis, Offset};
 

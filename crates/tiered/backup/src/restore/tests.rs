@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ottla_metadata::ResourceType;
-use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_tiered_core::{
     RemoteSegment, SegmentId,
     backup::object::{Name, Part},

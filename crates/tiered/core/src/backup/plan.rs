@@ -1,6 +1,6 @@
 //! Decides whether a leader continues the newest series of its partition, or begins a new one.
 
-use ottla_replica_core::Lineage;
+use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{chunk::Chunk, series::Stored};

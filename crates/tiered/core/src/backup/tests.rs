@@ -1,7 +1,7 @@
 //! Tests of the rules for backups of compacted topics.
 
 use ottla_records::BatchBuilder;
-use ottla_replica_core::{LeaderEpochs, Lineage};
+use ottla_storage_core::{LeaderEpochs, Lineage};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{

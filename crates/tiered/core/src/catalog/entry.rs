@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_replica_core::Lineage;
+use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
 use crate::{RemoteSegment, SegmentId, segment::shared_end};

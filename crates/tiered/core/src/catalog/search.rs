@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_replica_core::Lineage;
+use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{Segments, entry::Entry};

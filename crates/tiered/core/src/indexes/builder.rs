@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 use ottla_records::{BatchHeader, NO_TIMESTAMP};
-use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::{LeaderEpoch, Offset};
 
 use super::{EncodedIndexes, Layout, Seal, chunk::digest, parts};

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_codec::{Decodable, Encodable, persisted::snapshot::AbortedTxn};
-use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{FormatError, RemoteSegment, record::epochs_ascend, require};

@@ -2,7 +2,8 @@
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
-use ottla_replica_core::{HeldLog, Lineage, RemoteHead};
+use ottla_replica_core::HeldLog;
+use ottla_storage_core::{Lineage, RemoteHead};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{Step, gap_with_local_records, next_step, position, segment_before};

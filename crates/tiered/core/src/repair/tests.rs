@@ -1,6 +1,7 @@
 //! Tests of the rules that repair a log and its catalog.
 
-use ottla_replica_core::{BatchInfo, HeldLog, LeaderEpochs, ProducerTable, retention::StoredSegment};
+use ottla_replica_core::HeldLog;
+use ottla_storage_core::{BatchInfo, LeaderEpochs, ProducerTable, retention::StoredSegment};
 use uuid::Uuid;
 
 use super::*;

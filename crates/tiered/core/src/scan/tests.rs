@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_replica_core::retention::RetentionLimits;
+use ottla_storage_core::retention::RetentionLimits;
 use ottla_types::{LeaderEpoch, TopicId, TopicPartitionId};
 use uuid::Uuid;
 

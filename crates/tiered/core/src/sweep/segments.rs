@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_replica_core::{Lineage, retention::RetentionLimits};
+use ottla_storage_core::{Lineage, retention::RetentionLimits};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use crate::{LocalLog, Record, RemoteSegment, SegmentId, Segments};

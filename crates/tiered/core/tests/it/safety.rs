@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_replica_core::{
+use ottla_storage_core::{
     LeaderEpochs, Lineage,
     retention::{RetentionLimits, StoredSegment},
 };

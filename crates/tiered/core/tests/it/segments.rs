@@ -3,7 +3,7 @@
 use std::{error::Error, ops::Range, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_replica_core::{
+use ottla_storage_core::{
     LeaderEpochs, Lineage,
     retention::{RetentionLimits, StoredSegment},
 };

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::TopicTiering;
-use ottla_replica_core::retention::StoredSegment;
 use ottla_replica_manager::{LeaderLog, Replica};
+use ottla_storage_core::retention::StoredSegment;
 use ottla_tiered_core::{CopyLag, LocalLog, Segments, sweep::Expiry};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 

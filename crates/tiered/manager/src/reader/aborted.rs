@@ -5,7 +5,7 @@ use std::{
     task::{Poll, ready},
 };
 
-use ottla_replica_core::{AbortedTransaction, Lineage};
+use ottla_storage_core::{AbortedTransaction, Lineage};
 use ottla_tiered_core::{SegmentId, Segments};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 

@@ -7,8 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_replica_core::Lineage;
 use ottla_replica_manager::{RemoteRead, RemoteRecords};
+use ottla_storage_core::Lineage;
 use ottla_tiered_core::{Found, RemoteSegment, SegmentId, Segments};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_replica_core::Lineage;
+use ottla_storage_core::Lineage;
 use ottla_tiered_core::{Found, RemoteSegment, Segments};
 use ottla_types::Offset;
 

@@ -3,8 +3,8 @@
 use std::task::{Poll, ready};
 
 use ottla_records::{Batch, Room};
-use ottla_replica_core::Lineage;
 use ottla_replica_manager::FoundOffset;
+use ottla_storage_core::Lineage;
 use ottla_types::{Offset, TopicPartitionId};
 
 use super::{

@@ -4,7 +4,7 @@ use std::{collections::HashMap, ops::Range};
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, Producer, batches};
-use ottla_replica_core::{AbortedTransaction, ProducerTable};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_tiered_core::{
     Catalog, Record, RemoteSegment, SegmentId, SegmentState,
     indexes::{IndexBuilder, Indexes},

@@ -6,8 +6,9 @@ use ottla_codec::messages::{
     alter_partition_request::{BrokerState, PartitionData, TopicData},
 };
 use ottla_net::blocking::block_in_place;
-use ottla_replica_core::{Lineage, NO_BROKER_EPOCH, RemoteHead, recovery::USED_EPOCH_TAG};
+use ottla_replica_core::{NO_BROKER_EPOCH, election::USED_EPOCH_TAG};
 use ottla_replica_manager::{ControllerLink as _, Held, filler};
+use ottla_storage_core::{Lineage, RemoteHead};
 use ottla_tiered_core::{
     RemoteSegment, Segments,
     repair::{Step, drop_late_copies, is_behind, plan, resumed_head},

@@ -3,8 +3,8 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_net::blocking::block_in_place;
-use ottla_replica_core::Lineage;
 use ottla_replica_manager::LeaderLog;
+use ottla_storage_core::Lineage;
 use ottla_tiered_core::{
     Record, RemoteSegment, SegmentState, Segments,
     repair::{Basis, Remedy, Schedule},

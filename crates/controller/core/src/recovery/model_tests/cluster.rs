@@ -4,9 +4,8 @@
 //! and fencing matters only for an eligible replica, which the controller would otherwise elect.
 
 use ottla_metadata::{LeaderRecoveryState, Partition};
-use ottla_replica_core::{
-    Brokers, Event, IsrAnswer, IsrProposal, LeaderTerm, NO_BROKER_EPOCH, recovery::Loss,
-};
+use ottla_replica_core::{Brokers, Event, IsrAnswer, IsrProposal, LeaderTerm, NO_BROKER_EPOCH};
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicId};
 use uuid::Uuid;
 

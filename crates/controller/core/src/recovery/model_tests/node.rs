@@ -1,9 +1,7 @@
 //! One broker of the model: the real rules of a replica, and a log in memory.
 
-use ottla_replica_core::{
-    BatchInfo, Effects, Event, FetchPosition, FollowerFetch, LeaderEpochs, Origin, Partition, ProducerTable,
-    RemoteHead, ReplicaLog, Rules, View, recovery::Loss,
-};
+use ottla_replica_core::{Effects, Event, FetchPosition, FollowerFetch, Partition, ReplicaLog, Rules, View};
+use ottla_storage_core::{BatchInfo, LeaderEpochs, Origin, ProducerTable, RemoteHead, recovery::Loss};
 use ottla_types::{LeaderEpoch, Millis, NO_PRODUCER_ID, NodeId, Offset};
 
 /// Time stands still, because the controller can remove any follower from the ISR at any step.

@@ -7,7 +7,7 @@ use ottla_mirror_core::{
     Change, Cursor, Problem, Progress, SourceLog, Terms, next_epoch_to_ask, stored::MirroredTopic,
 };
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_core::marker;
+use ottla_storage_core::marker;
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
 
 use super::{Broker, Port, RETRY_MS, unanswered};
@@ -118,7 +118,7 @@ impl Port {
             let header =
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
             if env.has(PlantedFault::SkipComparison) {
-                let source = SourceLog { start, end, epoch_end: ottla_replica_core::EpochEnd::UNKNOWN };
+                let source = SourceLog { start, end, epoch_end: ottla_storage_core::EpochEnd::UNKNOWN };
                 return Cursor::align(job.terms, &local, &source, &|_| Ok(None));
             }
             let batch_at = |offset| Ok(log.read(offset, Offset::MAX, 1).first().map(header));

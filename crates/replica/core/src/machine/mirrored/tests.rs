@@ -1,11 +1,10 @@
 //! The leader of a copy, from its election to the switch.
 
+use ottla_storage_core::{Marker, recovery::Loss, resetting};
 use ottla_types::{FinishedSwitch, ProducerEpoch, ProducerId};
 
 use super::*;
-use crate::{
-    Admitted, Brokers, Event, LeaderTerm, Marker, Rules, View, producers::resetting, recovery::Loss,
-};
+use crate::{Admitted, Brokers, Event, LeaderTerm, Rules, View};
 
 const TIME: Millis = Millis(0);
 const SWITCH: FinishedSwitch = FinishedSwitch { own_epoch: 200, partitions: 1, old_ids: 50 };

@@ -3,7 +3,8 @@
 use std::{sync::Arc, task::Poll};
 
 use ottla_codec::messages::ListOffsetsResponse;
-use ottla_replica_core::{Event, RemoteHead, fetcher::Position};
+use ottla_replica_core::{Event, fetcher::Position};
+use ottla_storage_core::RemoteHead;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, TopicPartitionId};
 
 use super::FetcherDriver;

@@ -5,7 +5,8 @@
 use std::{fs, ops::Range, path::PathBuf};
 
 use ottla_records::{Batch, Stamped};
-use ottla_storage::{Log, Loss};
+use ottla_storage::Log;
+use ottla_storage_core::recovery::Loss;
 use ottla_types::Offset;
 use proptest::{prelude::*, sample::Index};
 

@@ -31,7 +31,7 @@ fn describe(batch: &Batch) -> String {
     line + "\n"
 }
 
-test_each_path! { in "crates/replica/core/tests/golden/compaction" => run }
+test_each_path! { in "crates/storage/core/tests/golden/compaction" => run }
 
 fn run(path: &Path) {
     goldenscript::run(&mut Script::default(), path).expect("golden script");

@@ -1,6 +1,6 @@
 //! Producers whose memory is freed before their expiry.
 
-use ottla_replica_core::{BatchInfo, Origin, ProducerTable, Verdict};
+use ottla_storage_core::{BatchInfo, Origin, ProducerTable, Verdict};
 use ottla_types::Millis;
 use proptest::{collection::vec, prelude::*};
 

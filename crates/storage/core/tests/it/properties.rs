@@ -1,7 +1,7 @@
 //! Random requests of a client. Each sequence must be appended once and in order, also after
 //! restarts.
 
-use ottla_replica_core::{BatchInfo, Origin, ProducerTable, Verdict, next_sequence};
+use ottla_storage_core::{BatchInfo, Origin, ProducerTable, Verdict, next_sequence};
 use ottla_types::Millis;
 use proptest::prelude::*;
 

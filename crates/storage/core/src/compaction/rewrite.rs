@@ -6,7 +6,7 @@ use ottla_records::{BatchError, BatchFilter, BatchHeader, Choice, RecordView, ke
 use ottla_types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
 use super::{KeyHash, OffsetMap, transactions::Transactions};
-use crate::{AbortedTransaction, Marker, ProducerTable, producers::reset_limit};
+use crate::{AbortedTransaction, Marker, ProducerTable, reset_limit};
 
 /// The last record of a producer. Compaction keeps its batch, from which a start rebuilds the producer's
 /// sequence and epoch.

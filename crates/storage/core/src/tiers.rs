@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ottla_types::{LeaderEpoch, Offset};
 
-use crate::{AbortedTransaction, LeaderEpochs, Partition, ProducerTable};
+use crate::{AbortedTransaction, LeaderEpochs, ProducerTable};
 
 /// Offsets and leader epochs of a log. They tell which remote segments have its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,11 +65,17 @@ pub struct SegmentEnd {
 }
 
 impl SegmentEnd {
-    /// Returns the state at the offset `end`. `aborted` has the transactions that overlap the segment.
-    pub fn of(partition: &Partition, end: Offset, mut aborted: Vec<AbortedTransaction>) -> Self {
-        let producers = partition.producers().at_local_start(end, &aborted);
+    /// Returns the state at the offset `end` of a log that now has these epochs and producers. `aborted` has
+    /// the transactions that overlap the segment.
+    pub fn of(
+        epochs: &LeaderEpochs,
+        producers: &ProducerTable,
+        end: Offset,
+        mut aborted: Vec<AbortedTransaction>,
+    ) -> Self {
+        let producers = producers.at_local_start(end, &aborted);
         aborted.retain(|one| one.last_offset < end);
-        let mut epochs = partition.epochs().clone();
+        let mut epochs = epochs.clone();
         epochs.truncate_to(end);
         Self { epochs, producers, aborted }
     }
@@ -113,13 +119,11 @@ impl ProducerTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Rules;
 
     #[test]
     fn cuts_epochs_when_they_reach_beyond_the_segment() {
         let epochs = LeaderEpochs::new([(1, 5), (3, 10), (4, 20), (6, 30)]);
-        let partition = Partition::new(1, Rules::default(), (0, 40), 40, epochs, Default::default());
-        let end = SegmentEnd::of(&partition, 30, Vec::new());
+        let end = SegmentEnd::of(&epochs, &ProducerTable::default(), 30, Vec::new());
         assert_eq!(end.epochs_from(15), [(3, 15), (4, 20)]);
         assert_eq!(end.epochs_from(20), [(4, 20)]);
         assert_eq!(end.epochs_from(0), [(1, 5), (3, 10), (4, 20)]);

@@ -28,7 +28,7 @@ use map::ProducerMap;
 pub use memory::PRODUCER_BYTES;
 use memory::is_idle;
 pub use refusal::ProducerRefusal;
-pub(crate) use reset::{reset_limit, resetting};
+pub use reset::{reset_limit, resetting};
 pub use snapshot::SnapshotError;
 use transactions::Transactions;
 pub use transactions::{AbortedTransaction, Marker, TransactionEnd};
@@ -226,7 +226,7 @@ impl ProducerTable {
     }
 
     /// Looks in this older table for a batch that the present one has answered with `refusal`.
-    pub(crate) fn find_behind(&self, batch: &BatchInfo, refusal: ProducerRefusal) -> Option<Verdict> {
+    pub fn find_behind(&self, batch: &BatchInfo, refusal: ProducerRefusal) -> Option<Verdict> {
         let ProducerRefusal::Gap { sequence, last, .. } = refusal else { return None };
         // Sequences wrap, so a batch after a real gap can have the numbers of a very old one.
         let is_behind = last.wrapping_sub(sequence) & Sequence::MAX < Sequence::MAX / 2;
@@ -234,7 +234,7 @@ impl ProducerTable {
     }
 
     /// Sets the state of one producer, without regard to its transactions.
-    pub(crate) fn insert(&mut self, producer: ProducerId, state: &ProducerState) {
+    pub fn insert(&mut self, producer: ProducerId, state: &ProducerState) {
         self.producers.insert(producer, state);
     }
 

@@ -3,11 +3,11 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_replica_core::{BatchInfo, Marker, Origin, ProducerTable, TransactionEnd, Verdict, next_sequence};
+use ottla_storage_core::{BatchInfo, Marker, Origin, ProducerTable, TransactionEnd, Verdict, next_sequence};
 use ottla_types::Millis;
 use test_each_file::test_each_path;
 
-test_each_path! { in "crates/replica/core/tests/golden/producers" => run }
+test_each_path! { in "crates/storage/core/tests/golden/producers" => run }
 
 fn run(path: &Path) {
     goldenscript::run(&mut Log { table: ProducerTable::default(), end: 0 }, path).expect("golden script");

@@ -4,7 +4,7 @@ use std::{collections::HashMap, hash::RandomState};
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, Codec, Producer};
-use ottla_replica_core::{
+use ottla_storage_core::{
     AbortedTransaction, BatchInfo, Marker, ProducerTable, TransactionEnd,
     compaction::{BatchOutcome, Cleaning, CleaningFacts, OffsetMap},
 };

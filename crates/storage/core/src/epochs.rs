@@ -16,7 +16,7 @@ impl EpochEnd {
     pub const UNKNOWN: Self = Self { epoch: -1, end_offset: -1 };
 
     /// Returns this end of `epoch`, if a reader that wants `offset` after that epoch must truncate to it.
-    pub(crate) fn divergence(self, epoch: LeaderEpoch, offset: Offset) -> Option<Self> {
+    pub fn divergence(self, epoch: LeaderEpoch, offset: Offset) -> Option<Self> {
         (self == Self::UNKNOWN || self.epoch < epoch || self.end_offset < offset).then_some(self)
     }
 }

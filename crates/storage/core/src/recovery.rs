@@ -5,7 +5,6 @@
 
 mod loss;
 mod markers;
-mod report;
 
 use std::ops::Range;
 
@@ -13,11 +12,6 @@ use ottla_types::Offset;
 
 pub use loss::Loss;
 pub use markers::{LostMarkers, Outcomes, Substitute, Substitutes, filler};
-pub use report::{LogReport, REPORTS_TAG, decode_reports, encode_reports};
-
-/// Tag of a private field in a partition of AlterPartition. The field has a leader epoch in four bytes, which
-/// the log or the bucket has used already. The controller gives the leader a higher one (docs/adr/0041).
-pub const USED_EPOCH_TAG: i32 = 0x4f54;
 
 /// Smallest gap that a log cannot avoid. A segment holds offsets up to `i32::MAX` after its base offset, so a
 /// far batch begins a new segment.

@@ -5,8 +5,6 @@
 
 use ottla_types::{Millis, Offset};
 
-use crate::Partition;
-
 /// Distance in ms from which a timestamp counts as in the future.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
@@ -58,17 +56,7 @@ pub struct Expired {
     pub roll: bool,
 }
 
-impl<'a> StoredLog<'a> {
-    /// Returns the local log of a replica with these segments.
-    pub fn of(partition: &Partition, segments: &'a [StoredSegment]) -> Self {
-        Self {
-            segments,
-            log_start: partition.local_start(),
-            log_end: partition.log_end(),
-            high_watermark: partition.high_watermark(),
-        }
-    }
-
+impl StoredLog<'_> {
     /// Decides which segments are deleted at time `now`. `None` if all stay.
     ///
     /// A timestamp in the future counts as new, so its segment and all later ones stay.

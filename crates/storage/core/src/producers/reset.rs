@@ -12,12 +12,12 @@ const TAG: ProducerId = 0x4f40 << 48;
 const LIMIT: ProducerId = (1 << 54) - 1;
 
 /// Returns the producer of the marker that resets the ids below `limit`.
-pub(crate) fn resetting(limit: ProducerId) -> (ProducerId, ProducerEpoch) {
+pub fn resetting(limit: ProducerId) -> (ProducerId, ProducerEpoch) {
     (TAG | limit.clamp(0, LIMIT), ProducerEpoch::MAX)
 }
 
 /// Returns the first id that stays, if a marker of this producer resets the others.
-pub(crate) fn reset_limit(id: ProducerId, epoch: ProducerEpoch) -> Option<ProducerId> {
+pub fn reset_limit(id: ProducerId, epoch: ProducerEpoch) -> Option<ProducerId> {
     (id & !LIMIT == TAG && epoch == ProducerEpoch::MAX).then_some(id & LIMIT)
 }
 

@@ -1,10 +1,15 @@
-//! Reports about the logs of partitions without a leader. The controller elects the most complete log.
+//! The facts about logs that brokers send to the controller for elections.
+//!
+//! Replicas report the logs of partitions without a leader, and the controller elects the most complete log.
 
 use bytes::{Buf, BufMut, Bytes};
+use ottla_storage_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
-use super::Loss;
+/// Tag of a private field in a partition of AlterPartition. The field has a leader epoch in four bytes, which
+/// the log or the bucket has used already. The controller gives the leader a higher one (docs/adr/0041).
+pub const USED_EPOCH_TAG: i32 = 0x4f54;
 
 /// Tag of the field in BrokerHeartbeat that carries the reports. Kafka's controllers ignore it.
 pub const REPORTS_TAG: i32 = 0x4f54;

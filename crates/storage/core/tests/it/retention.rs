@@ -3,12 +3,12 @@
 use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_replica_core::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
+use ottla_storage_core::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
 use ottla_types::Millis;
 use proptest::prelude::*;
 use test_each_file::test_each_path;
 
-test_each_path! { in "crates/replica/core/tests/golden/retention" => run }
+test_each_path! { in "crates/storage/core/tests/golden/retention" => run }
 
 fn run(path: &Path) {
     goldenscript::run(&mut Log::default(), path).expect("golden script");

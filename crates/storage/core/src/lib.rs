@@ -1,0 +1,22 @@
+//! Rules for the contents of a log: leader epochs, producers, recovery, compaction and retention.
+//!
+//! This crate has no files, no clock and no tasks, and it does not know whether a log belongs to a leader or
+//! to a follower. `ottla-storage` applies these rules when it opens or repairs a log, and the replica manager
+//! applies them while it appends, compacts and deletes records.
+
+pub mod compaction;
+mod epochs;
+mod producers;
+pub mod recovery;
+mod repair;
+pub mod retention;
+mod tiers;
+
+pub use epochs::{EpochEnd, LeaderEpochs};
+pub use producers::{
+    AbortedBatches, AbortedTransaction, BatchInfo, Marker, Origin, PRODUCER_BYTES, ProducerRefusal,
+    ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, marker, next_sequence, reset_limit,
+    resetting,
+};
+pub use repair::Copied;
+pub use tiers::{Lineage, RemoteHead, SegmentEnd};

@@ -1,0 +1,7 @@
+//! The integration tests of this crate. They are one program, because each program takes time to link.
+
+mod compaction;
+mod memory;
+mod producers;
+mod properties;
+mod retention;
