@@ -9,7 +9,7 @@ use std::ops::Range;
 
 pub(crate) use difference::difference;
 use maud::{DOCTYPE, Markup, html};
-use ottla_mirror_core::stored::Mirror;
+use ottla_mirror_state::stored::Mirror;
 use ottla_security_core::Principal;
 pub(crate) use prefix::with_prefix;
 pub(crate) use text::*;

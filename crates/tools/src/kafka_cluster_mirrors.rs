@@ -9,7 +9,7 @@ mod mirror;
 mod stop;
 
 use anyhow::{Result, anyhow};
-use ottla_mirror_core::{Change, Patterns};
+use ottla_mirror_state::{Change, Patterns};
 use serde_json::json;
 
 use self::mirror::Mirror;

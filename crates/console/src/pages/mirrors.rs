@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use ottla_client::Error;
 use ottla_codec::messages::OttlaMirrorRequest;
-use ottla_mirror_core::{Action, GroupState, Query, Row, Status, from_json, to_json};
+use ottla_mirror_core::{Action, GroupState, Query, Row, Status};
+use ottla_mirror_state::{from_json, to_json};
 
 use crate::{
     cluster,

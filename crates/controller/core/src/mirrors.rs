@@ -11,10 +11,8 @@ use ottla_codec::{
 };
 use ottla_config::mirror::{PREFIX, SWITCH};
 use ottla_metadata::{ConfigResource, Fact};
-use ottla_mirror_core::{
-    Alteration, Change, Settings, Values,
-    acls::Acl,
-    from_json,
+use ottla_mirror_state::{
+    Acl, Alteration, Change, Settings, Values, from_json,
     stored::{self, Mirror, MirroredTopic},
 };
 use ottla_types::{ApiError, ErrorCode, MirrorState};

@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_mirror_core::{Cursor, Progress, Settings, SourceLog, Terms};
+use ottla_mirror_core::{Cursor, Progress, SourceLog, Terms};
+use ottla_mirror_state::Settings;
 use ottla_records::{Batch, batches_lenient};
 use ottla_replica_core::CopiedLog;
 use ottla_storage_core::{BatchInfo, EpochEnd, ProducerTable, TransactionEnd};

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use ottla_codec::messages::OttlaAlterMirrorRequest;
 use ottla_controller_core::Command;
-use ottla_mirror_core::{Action, Alteration, Change, Note, Status, to_json};
+use ottla_mirror_core::{Action, Note, Status};
+use ottla_mirror_state::{Alteration, Change, to_json};
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 

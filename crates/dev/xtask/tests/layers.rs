@@ -27,6 +27,7 @@ const LAYERS: &[&[&str]] = &[
         "diagnosis",
         "schemas-core",
         "mirror-core",
+        "mirror-state",
     ],
     &["service"],
     &["storage", "raft", "net", "bucket"],
@@ -47,9 +48,10 @@ const BESIDE: &[(&str, &str)] = &[
     // Plans and findings share the rule for the loss of a rack.
     ("diagnosis", "balancer-core"),
     // The controller stores the state of mirrors.
-    ("controller-core", "mirror-core"),
+    ("controller-core", "mirror-state"),
+    ("mirror-core", "mirror-state"),
     // The filters of mirrors name the parts of ACLs.
-    ("mirror-core", "security-core"),
+    ("mirror-state", "security-core"),
 ];
 
 /// Tools outside of the layers. They may use every crate, but no crate may use them.

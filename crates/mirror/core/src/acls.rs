@@ -5,118 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::persisted::metadata::AccessControlEntryRecord;
-use ottla_config::Pattern;
-use ottla_security_core::acl::{Operation, ResourceKind};
-use serde::{Deserialize, Serialize};
+use ottla_mirror_state::{Acl, Change};
 use uuid::Uuid;
 
-use crate::Change;
-
-/// Kafka's number of the operation `ALL`.
-const ALL: i8 = 2;
-/// Kafka's numbers of the permissions.
-const PERMISSIONS: [(&str, i8); 2] = [("DENY", DENY), ("ALLOW", 3)];
-const DENY: i8 = 2;
-/// Most filters in one setting. More are refused.
-const MAX_FILTERS: usize = 16;
 /// Most ACLs in one change. Further ones get another change.
 const MAX_CHANGED: usize = 1000;
-
-/// An ACL, with Kafka's numbers.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of CreateAcls")]
-pub struct Acl {
-    pub resource_type: i8,
-    pub name: String,
-    pub pattern_type: i8,
-    pub principal: String,
-    pub host: String,
-    pub operation: i8,
-    pub permission: i8,
-}
-
-impl From<&AccessControlEntryRecord> for Acl {
-    fn from(record: &AccessControlEntryRecord) -> Self {
-        Self {
-            resource_type: record.resource_type,
-            name: record.resource_name.to_string(),
-            pattern_type: record.pattern_type,
-            principal: record.principal.to_string(),
-            host: record.host.to_string(),
-            operation: record.operation,
-            permission: record.permission_type,
-        }
-    }
-}
-
-/// `type;name;operation;permission;principal`. `None` matches everything.
-struct Filter {
-    resource_type: Option<i8>,
-    name: Option<Pattern>,
-    operation: Option<i8>,
-    permission: Option<i8>,
-    principal: Option<Pattern>,
-}
-
-impl Filter {
-    fn parse(text: &str) -> Option<Self> {
-        let mut parts = text.split(';').map(str::trim);
-        let mut next = || parts.next().filter(|part| !["", "*"].contains(part));
-        let number = |part: Option<&str>, known: &[(&str, i8)]| match part {
-            Some(part) => known.iter().find(|(name, _)| name.eq_ignore_ascii_case(part)).map(|it| Some(it.1)),
-            None => Some(None),
-        };
-        let pattern = |part: Option<&str>| part.map_or(Some(None), |part| Pattern::new(part).map(Some));
-        let operations = [&Operation::ALL.map(|it| (it.name(), it as i8))[..], &[("ALL", ALL)]].concat();
-        let filter = Self {
-            resource_type: number(next(), &ResourceKind::ALL.map(|it| (it.code_name(), it as i8)))?,
-            name: pattern(next())?,
-            operation: number(next(), &operations)?,
-            permission: number(next(), &PERMISSIONS)?,
-            principal: pattern(next())?,
-        };
-        parts.next().is_none().then_some(filter)
-    }
-
-    fn matches(&self, acl: &Acl) -> bool {
-        self.resource_type.is_none_or(|it| it == acl.resource_type)
-            && self.name.as_ref().is_none_or(|it| it.matches(&acl.name))
-            && self.operation.is_none_or(|it| it == acl.operation)
-            && self.permission.is_none_or(|it| it == acl.permission)
-            && self.principal.as_ref().is_none_or(|it| it.matches(&acl.principal))
-    }
-}
-
-/// `acls.include` and `acls.exclude`.
-pub struct AclRules {
-    include: Vec<Filter>,
-    exclude: Vec<Filter>,
-}
-
-impl AclRules {
-    pub(crate) fn parse(include: &str, exclude: &str) -> Result<Self, String> {
-        let parse = |key: &str, text: &str| {
-            let parts = text.split("||").filter(|part| !part.trim().is_empty());
-            let filters: Option<Vec<Filter>> = parts.take(MAX_FILTERS + 1).map(Filter::parse).collect();
-            filters.filter(|all| all.len() <= MAX_FILTERS).ok_or_else(|| {
-                format!(
-                    "{key} must have at most {MAX_FILTERS} filters like TOPIC;orders.*;READ;ALLOW;User:ann"
-                )
-            })
-        };
-        Ok(Self { include: parse("acls.include", include)?, exclude: parse("acls.exclude", exclude)? })
-    }
-
-    /// True if the mirror leaves all ACLs alone.
-    pub fn is_off(&self) -> bool {
-        self.include.is_empty()
-    }
-
-    /// True if this ACL of the source is copied.
-    pub fn selects(&self, acl: &Acl) -> bool {
-        self.include.iter().any(|it| it.matches(acl)) && !self.exclude.iter().any(|it| it.matches(acl))
-    }
-}
 
 /// Returns the changes that give this cluster the `wanted` ACLs. Carry them out in order, up to the first
 /// failure. Then no step allows more than the old or the new ACLs do, even with
@@ -128,10 +21,10 @@ pub fn changes(
 ) -> Vec<Change> {
     let present: BTreeSet<Acl> = local.values().map(Acl::from).collect();
     let mut added: Vec<Acl> = wanted.difference(&present).cloned().collect();
-    added.sort_by_key(|acl| acl.permission != DENY);
+    added.sort_by_key(|acl| acl.permission != Acl::DENY);
     let own = local.range(Uuid::from_u64_pair(tag, 0)..=Uuid::from_u64_pair(tag, u64::MAX));
     let mut removed: Vec<_> = own.filter(|(_, record)| !wanted.contains(&Acl::from(*record))).collect();
-    removed.sort_by_key(|(_, record)| record.permission_type == DENY);
+    removed.sort_by_key(|(_, record)| record.permission_type == Acl::DENY);
     let removed: Vec<u64> = removed.into_iter().map(|(id, _)| id.as_u64_pair().1).collect();
     let added = added.chunks(MAX_CHANGED).map(|acls| Change::AddAcls(acls.to_vec()));
     added.chain(removed.chunks(MAX_CHANGED).map(|ids| Change::RemoveAcls(ids.to_vec()))).collect()
@@ -148,21 +41,11 @@ mod tests {
 
     #[test]
     fn removes_only_own_acls_when_the_source_lacks_them() {
-        let local = [(7, 1, "a", DENY), (7, 2, "a", 3), (8, 3, "local", 3), (7, 4, "same", 3)];
+        let local = [(7, 1, "a", Acl::DENY), (7, 2, "a", 3), (8, 3, "local", 3), (7, 4, "same", 3)];
         let local = local.map(|(tag, id, name, kind)| (Uuid::from_u64_pair(tag, id), record(name, kind)));
         let [allow, deny, same] =
-            [record("b", 3), record("c", DENY), record("same", 3)].map(|it| Acl::from(&it));
+            [record("b", 3), record("c", Acl::DENY), record("same", 3)].map(|it| Acl::from(&it));
         let found = changes(&[allow.clone(), deny.clone(), same].into(), &local.into(), 7);
         assert!(found == [Change::AddAcls(vec![deny, allow]), Change::RemoveAcls(vec![2, 1])]);
-    }
-
-    #[test]
-    fn selects_an_acl_when_only_an_including_filter_matches() {
-        let rules = AclRules::parse("GROUP || topic;a.*;READ", "*;ab").expect("valid");
-        assert_eq!(
-            ["a", "ab", "b"].map(|name| rules.selects(&Acl::from(&record(name, 3)))),
-            [true, false, false]
-        );
-        assert!(AclRules::parse("TOPICS", "").is_err() && AclRules::parse("*", ";;;;;x").is_err());
     }
 }

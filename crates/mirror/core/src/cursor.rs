@@ -4,12 +4,13 @@
 //! leader epochs, then the last common batch. Sources without topic ids or real epochs need the second step.
 
 use bytes::Bytes;
+use ottla_mirror_state::{Consent, MAX_SOURCE_EPOCH};
 use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
 use ottla_replica_core::CopiedLog;
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{Consent, MAX_SOURCE_EPOCH, Problem, Progress};
+use crate::{Problem, Progress};
 
 /// Position of the format's number in a batch of any format.
 const MAGIC_AT: usize = 16;
@@ -49,7 +50,7 @@ pub struct Terms {
     pub tombstone_ms: Option<i64>,
     /// True if records that the source deletes are deleted here, too.
     pub follows_deletions: bool,
-    /// See [`MirroredTopic::complete_at`](crate::stored::MirroredTopic::complete_at).
+    /// See [`MirroredTopic::complete_at`](ottla_mirror_state::stored::MirroredTopic::complete_at).
     pub complete_at: Option<Millis>,
     /// The operator's last consent.
     pub consent: Option<Consent>,

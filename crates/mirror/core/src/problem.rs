@@ -4,10 +4,9 @@
 
 use std::ops::Range;
 
+use ottla_mirror_state::Consent;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
-
-use crate::Consent;
 
 const COPY_ANEW: &str = "Keep the copy with --stop, or delete the topic here to copy it anew";
 

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_mirror_state::Change;
 use ottla_types::{LeaderEpoch, MirrorState, Offset, ProducerId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Change, Problem};
+use crate::Problem;
 
 /// The report of one broker, or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +55,8 @@ impl TopicStatus {
         self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
     }
 
-    /// Returns [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), if all leaders want it stored.
+    /// Returns [`TopicCopy::complete_at`](ottla_mirror_state::TopicCopy::complete_at), if all leaders want it
+    /// stored.
     pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
         self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
     }

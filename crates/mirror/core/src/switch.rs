@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ottla_mirror_state::stored::MirroredTopic;
 use ottla_types::{LeaderEpoch, MirrorState, Offset};
 
-use crate::{Status, TopicStatus, stored::MirroredTopic};
+use crate::{Status, TopicStatus};
 
 /// The stopping topics, after a comparison with their drained ends.
 ///

@@ -1,12 +1,11 @@
 //! The topics and configs that follow the source.
 
-use std::{cell::LazyCell, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 use ottla_config::{Scope, stored, table};
 use ottla_metadata::ConfigValues;
+use ottla_mirror_state::{Settings, TopicCopy, Values};
 use ottla_types::{LeaderEpoch, NodeId, TopicId};
-
-use crate::{Patterns, Settings, TopicCopy, Values};
 
 /// Keys that are copied even if the source's brokers set them. Another default would lose or refuse records.
 const ALWAYS: &[&str] = &[
@@ -18,9 +17,6 @@ const ALWAYS: &[&str] = &[
     "retention.bytes",
     "retention.ms",
 ];
-
-/// Beginnings of the keys that depend on a cluster's own brokers and bucket.
-const LOCAL: &[&str] = &["follower.", "leader.", "local.", "min.insync.", "remote.", "unclean."];
 
 /// A topic in the source's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,20 +35,6 @@ pub struct CopiedConfigs {
     pub skipped: Vec<String>,
 }
 
-fn is_local(key: &str) -> bool {
-    LOCAL.iter().any(|start| key.starts_with(start))
-}
-
-fn is_copied(settings: &Settings, key: &str) -> bool {
-    !is_local(key) && !settings.local_configs.matches(key)
-}
-
-/// Returns the first of these keys that follows the source, in a mirror with the settings `values`.
-pub fn first_copied<'a>(values: &Values, keys: &[&'a str]) -> Option<&'a str> {
-    let excluded = LazyCell::new(|| Patterns::parse(values.get("topic.properties.exclude")?));
-    keys.iter().copied().find(|key| !is_local(key) && !excluded.as_ref().is_some_and(|it| it.matches(key)))
-}
-
 impl CopiedConfigs {
     /// Chooses among the source's values in effect. Each comes with true if the topic itself sets it.
     ///
@@ -61,14 +43,14 @@ impl CopiedConfigs {
     pub fn choose(settings: &Settings, entries: &[(&str, &str, bool)]) -> Result<Self, String> {
         let mut configs = Self::default();
         for &(key, text, is_own) in entries {
-            if is_copied(settings, key) && (is_own || ALWAYS.contains(&key)) {
+            if settings.selects_config(key) && (is_own || ALWAYS.contains(&key)) {
                 match table::find(Scope::Topic, key).and_then(|known| stored::topic_value(known, text)) {
                     Some(value) => drop(configs.values.insert(key.to_owned(), value.to_string())),
                     None => configs.skipped.push(key.to_owned()),
                 }
             }
         }
-        let lacks = |key: &&str| is_copied(settings, key) && !configs.values.contains_key(*key);
+        let lacks = |key: &&str| settings.selects_config(key) && !configs.values.contains_key(*key);
         match ["cleanup.policy", "retention.ms"].into_iter().find(lacks) {
             Some(key) => Err(format!("the source names no valid {key}. Add it to topic.properties.exclude")),
             None => Ok(configs),
@@ -83,7 +65,7 @@ impl CopiedConfigs {
             .filter(|(key, value)| local.get(key.as_str()).is_none_or(|it| **it != ***value));
         let removed = local.keys().filter(|key| {
             table::find(Scope::Topic, key).is_some()
-                && is_copied(settings, key)
+                && settings.selects_config(key)
                 && !self.values.contains_key(&***key)
         });
         let set = set.map(|(key, value)| (key.clone(), Some(value.clone())));
@@ -125,11 +107,12 @@ impl SourceTopic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::tests::parse;
 
     #[test]
     fn pins_retention_when_only_the_sources_brokers_set_it() {
-        let settings = parse(&["topic.properties.exclude=flush.*"]).expect("valid");
+        let values = [("bootstrap.servers", "a:1"), ("topic.properties.exclude", "flush.*")];
+        let values = values.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let settings = Settings::parse(&values.into()).expect("valid");
         let entries = [
             ("cleanup.policy", "delete", false),
             ("retention.ms", "-1", false),

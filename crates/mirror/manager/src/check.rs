@@ -2,7 +2,8 @@
 
 use futures::future::join_all;
 use ottla_client::{FetchOptions, Position};
-use ottla_mirror_core::{Note, Problem, Status, TopicStatus, Values};
+use ottla_mirror_core::{Note, Problem, Status, TopicStatus};
+use ottla_mirror_state::Values;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{

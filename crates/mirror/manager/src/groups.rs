@@ -12,7 +12,8 @@ use ottla_coordinator_manager::{
         OffsetCommitAnswer,
     },
 };
-use ottla_mirror_core::{Action, GroupState, GroupStatus, Note, Status, stored::MirroredTopic};
+use ottla_mirror_core::{Action, GroupState, GroupStatus, Note, Status};
+use ottla_mirror_state::stored::MirroredTopic;
 use ottla_replica_manager::Ticket;
 use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, millis};
 use tokio::time::sleep;

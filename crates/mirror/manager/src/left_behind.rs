@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use ottla_client::Spec;
-use ottla_mirror_core::{Note, Status, stored::MirroredTopic};
+use ottla_mirror_core::{Note, Status};
+use ottla_mirror_state::stored::MirroredTopic;
 use ottla_types::{FirstFew, MirrorState, NodeId, TopicPartition, millis};
 use tokio::time::sleep;
 use tracing::warn;

@@ -12,8 +12,9 @@ use ottla_coordinator_manager::Coordinators;
 use ottla_membership::{broker_client, controller::ActiveController};
 use ottla_metadata::ImageCell;
 use ottla_metrics::Counter;
-use ottla_mirror_core::{
-    Action, Change, Note, PartitionStatus, Problem, Progress, Status, TopicStatus,
+use ottla_mirror_core::{Action, Note, PartitionStatus, Problem, Progress, Status, TopicStatus};
+use ottla_mirror_state::{
+    Change,
     stored::{Mirror, MirroredTopic},
 };
 use ottla_replica_manager::{Replica, ReplicaManager};

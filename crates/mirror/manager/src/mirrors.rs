@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_metadata::Image;
-use ottla_mirror_core::{Action, Query, Status, stored::Mirror};
+use ottla_mirror_core::{Action, Query, Status};
+use ottla_mirror_state::stored::Mirror;
 use ottla_service::Task;
 use parking_lot::Mutex;
 use tracing::info;

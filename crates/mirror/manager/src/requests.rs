@@ -3,7 +3,8 @@
 use futures::future::{BoxFuture, join_all};
 use ottla_client::{Client, Error, To};
 use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaConsoleResponse, OttlaMirrorRequest};
-use ottla_mirror_core::{Action, Alteration, Change, Query, Status, from_json, to_json};
+use ottla_mirror_core::{Action, Query, Status};
+use ottla_mirror_state::{Alteration, Change, from_json, to_json};
 use ottla_types::{ErrorCode, NodeId};
 
 /// Most partitions in one request. Callers split longer lists.

@@ -9,7 +9,8 @@ use std::{
 
 use futures::FutureExt;
 use ottla_client::Address;
-use ottla_mirror_core::{Problem, Terms, stored::MirroredTopic};
+use ottla_mirror_core::{Problem, Terms};
+use ottla_mirror_state::stored::MirroredTopic;
 use ottla_service::Task;
 use ottla_types::{MirrorState, NodeId};
 use tokio::{sync::watch, time::sleep};

@@ -16,11 +16,10 @@ use ottla_codec::messages::{
 };
 use ottla_config::{ConfigSource, MemoryPart};
 use ottla_mirror_core::{
-    Settings, Values,
-    acls::Acl,
     drain::SourceLeaders,
     topics::{CopiedConfigs, SourceTopic},
 };
+use ottla_mirror_state::{Acl, Settings, Values};
 use ottla_net::{
     Tls,
     peer::{Connections, Login, PeerSecurity},

@@ -14,9 +14,12 @@ use std::{
 
 use ottla_client::Spec;
 use ottla_mirror_core::{
-    Action, Change, Note, Status,
-    stored::{self, MirroredTopic},
+    Action, Note, Status,
     switch::{Compared, Ended},
+};
+use ottla_mirror_state::{
+    Change,
+    stored::{self, MirroredTopic},
 };
 use ottla_replica_manager::Ticket;
 use ottla_service::block_in_place;

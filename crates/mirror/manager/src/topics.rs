@@ -5,9 +5,8 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use ottla_config::mirror::TopicMirror;
 use ottla_metadata::Image;
-use ottla_mirror_core::{
-    Action, Change, Note, Problem, Status, TopicCopy, acls, stored::MirroredTopic, topics::CopiedConfigs,
-};
+use ottla_mirror_core::{Action, Note, Problem, Status, acls, topics::CopiedConfigs};
+use ottla_mirror_state::{Change, TopicCopy, stored::MirroredTopic};
 use ottla_types::{MirrorState, millis};
 use tokio::time::sleep;
 

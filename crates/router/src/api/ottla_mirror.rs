@@ -8,7 +8,8 @@ use std::{ops::RangeInclusive, sync::Arc};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_codec::messages::{OttlaConsoleResponse, OttlaMirrorRequest};
-use ottla_mirror_core::{Action, Note, Query, Status, from_json, to_json};
+use ottla_mirror_core::{Action, Note, Query, Status};
+use ottla_mirror_state::{from_json, to_json};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 

@@ -1,8 +1,9 @@
 //! The actions that change a mirror, apart from the switch.
 
 use anyhow::{Result, anyhow, bail};
-use ottla_mirror_core::{Action, Change, Consent, Problem, Settings, Status, Values};
+use ottla_mirror_core::{Action, Problem, Status};
 use ottla_mirror_manager::requests::MAX_PARTITIONS;
+use ottla_mirror_state::{Change, Consent, Settings, Values};
 use ottla_types::MirrorState;
 use tokio::time::sleep;
 

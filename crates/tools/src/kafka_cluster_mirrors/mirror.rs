@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use anyhow::{Result, anyhow, bail};
 use ottla_client::Client;
-use ottla_mirror_core::{Action, Change, Note, Patterns, Status};
+use ottla_mirror_core::{Action, Note, Status};
 use ottla_mirror_manager::requests::{self, MAX_PARTITIONS, explain};
+use ottla_mirror_state::{Change, Patterns};
 use ottla_types::NodeId;
 
 use crate::console::{self, Console};

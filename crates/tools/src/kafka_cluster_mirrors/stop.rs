@@ -2,9 +2,10 @@
 
 use anyhow::{Result, bail};
 use ottla_mirror_core::{
-    Action, Change, GroupState, PartitionStatus, Status,
+    Action, GroupState, PartitionStatus, Status,
     drain::{Drain, Round},
 };
+use ottla_mirror_state::Change;
 use ottla_types::{FirstFew, Millis, MirrorState};
 use tokio::time::sleep;
 

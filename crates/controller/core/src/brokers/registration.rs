@@ -38,7 +38,7 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         return Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, why));
     }
     if !named(BrokerRegistration::MIRRORS)
-        && let Some(topic) = ottla_mirror_core::stored::any_read_only_topic(image)
+        && let Some(topic) = ottla_mirror_state::stored::any_read_only_topic(image)
     {
         let why = format!(
             "it runs Kafka, which would write into the mirrored topic {topic}. Switch with \

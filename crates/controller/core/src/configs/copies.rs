@@ -4,7 +4,7 @@
 
 use ottla_config::mirror::TopicMirror;
 use ottla_metadata::ConfigResource;
-use ottla_mirror_core::{stored::Mirror, topics::first_copied};
+use ottla_mirror_state::{first_copied, stored::Mirror};
 use ottla_types::ApiError;
 
 use super::{Setting, invalid_config};

@@ -16,7 +16,7 @@ use ottla_codec::{
 };
 use ottla_config::mirror::{self, NAME, STATE, TopicMirror};
 use ottla_metadata::{ConfigResource, Fact, Partition, Topic, partition_record};
-use ottla_mirror_core::{
+use ottla_mirror_state::{
     Consent, EPOCH_GAP, MAX_SOURCE_EPOCH, TopicCopy,
     stored::{self, MirroredTopic},
     to_json,

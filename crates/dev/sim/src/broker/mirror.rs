@@ -12,9 +12,11 @@ use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
 use ottla_controller_core::{Answer, Command};
 use ottla_metadata::Image;
 use ottla_mirror_core::{
-    Action, Change, PartitionStatus, Problem, Progress, Status, TopicCopy, TopicStatus, from_json,
+    Action, PartitionStatus, Problem, Progress, Status, TopicStatus, topics::SourceTopic,
+};
+use ottla_mirror_state::{
+    Change, TopicCopy, from_json,
     stored::{Mirror, MirroredTopic},
-    topics::SourceTopic,
 };
 use ottla_replica_core::View;
 use ottla_types::{ErrorCode, MirrorState, TopicPartitionId};

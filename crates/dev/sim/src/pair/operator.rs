@@ -1,6 +1,6 @@
 //! The course of a run: copy, switch, fail back, and again, as in `docs/mirrors.md`.
 
-use ottla_mirror_core::{Change, stored::Mirror};
+use ottla_mirror_state::{Change, stored::Mirror};
 
 use super::{Pair, tool::names};
 use crate::{

@@ -2,11 +2,10 @@
 
 use ottla_controller_core::Answer;
 use ottla_mirror_core::{
-    Action, Change, Consent, GroupState, Problem, Status, TopicStatus,
+    Action, GroupState, Problem, Status, TopicStatus,
     drain::{Drain, Round},
-    stored::MirroredTopic,
-    to_json,
 };
+use ottla_mirror_state::{Change, Consent, stored::MirroredTopic, to_json};
 use ottla_types::NodeId;
 
 use super::{Attempt, Pair, checks::Promise};

@@ -7,7 +7,8 @@ use ottla_codec::messages::{
     OffsetForLeaderEpochRequest,
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_mirror_core::{Change, Cursor, Problem, SourceLog, next_epoch_to_ask};
+use ottla_mirror_core::{Cursor, Problem, SourceLog, next_epoch_to_ask};
+use ottla_mirror_state::Change;
 use ottla_replica_core::CopiedLog;
 use ottla_replica_manager::{CopyError, LogEnd};
 use ottla_service::block_in_place;

@@ -1,4 +1,5 @@
-//! Requests about mirrors of other clusters (ADR 0079). The crate `mirror-core` defines their JSON.
+//! Requests about mirrors of other clusters (ADR 0079). The crates `mirror-core` and `mirror-state` define
+//! their JSON.
 //!
 //! The response has JSON, too. With an error code, it has the error's text instead.
 

@@ -3,9 +3,8 @@
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
 use bytes::Bytes;
-use ottla_mirror_core::{
-    Change, Cursor, Problem, Progress, SourceLog, Terms, next_epoch_to_ask, stored::MirroredTopic,
-};
+use ottla_mirror_core::{Cursor, Problem, Progress, SourceLog, Terms, next_epoch_to_ask};
+use ottla_mirror_state::{Change, stored::MirroredTopic};
 use ottla_records::{BatchBuilder, Producer};
 use ottla_storage_core::marker;
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};

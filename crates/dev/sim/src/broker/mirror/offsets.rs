@@ -6,7 +6,8 @@ use ottla_groups::{
     Answer, Command, CommitPartition, CommitTopic, CopyOffsets, FetchedTopic, Groups, LowerOffsets,
     NO_GENERATION, OffsetCommit, OffsetFetch,
 };
-use ottla_mirror_core::{Action, GroupState, GroupStatus, Status, stored::MirroredTopic};
+use ottla_mirror_core::{Action, GroupState, GroupStatus, Status};
+use ottla_mirror_state::stored::MirroredTopic;
 use ottla_state_machine::Ask as _;
 use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, TopicPartitionId};
 

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use ottla_metadata::Image;
 use ottla_mirror_core::{
-    Action, Change, Status,
+    Action, Status,
     drain::SourceLeaders,
-    stored::{self, MirroredTopic},
     switch::{Compared, Ended},
+};
+use ottla_mirror_state::{
+    Change,
+    stored::{self, MirroredTopic},
 };
 use ottla_types::{MirrorState, TopicPartitionId};
 

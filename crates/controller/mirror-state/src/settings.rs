@@ -1,6 +1,6 @@
 //! The settings of one mirror. Keys have the names of KIP-1279, or those of Kafka's clients.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use ottla_config::{Pattern, SaslLogin, SecurityProtocol, TlsConfig, client_tls_config, closest};
 
@@ -54,6 +54,9 @@ const TLS_KEYS: &[&str] = &[
     "ssl.truststore.type",
 ];
 
+/// Beginnings of the keys that depend on a cluster's own brokers and bucket.
+const LOCAL: &[&str] = &["follower.", "leader.", "local.", "min.insync.", "remote.", "unclean."];
+
 /// A list of names and regular expressions.
 #[derive(Clone, Debug)]
 pub struct Patterns(Option<Pattern>);
@@ -81,11 +84,13 @@ pub struct Settings {
     pub login: Option<SaslLogin>,
     topics: [Patterns; 2],
     groups: [Patterns; 2],
-    pub(crate) local_configs: Patterns,
+    local_configs: Patterns,
     /// The ACLs to copy.
     pub acls: AclRules,
-    pub(crate) replication_factor: i16,
-    pub(crate) is_tiered: bool,
+    /// Replication factor of new copies; -1 for this cluster's default.
+    pub replication_factor: i16,
+    /// True if new copies use tiered storage, unless they are compacted.
+    pub is_tiered: bool,
     /// Bytes of one partition in a response, unless it has a backlog.
     pub partition_bytes: usize,
     /// Bytes of all responses that are under way from one broker of the source.
@@ -149,10 +154,25 @@ impl Settings {
         include.matches(id) && !exclude.matches(id)
     }
 
+    /// True if this key of a topic's configuration follows the source.
+    pub fn selects_config(&self, key: &str) -> bool {
+        !is_local(key) && !self.local_configs.matches(key)
+    }
+
     /// True if records that the source deletes are deleted here, too.
     pub fn follows_deletions(&self) -> bool {
         !self.local_configs.matches("retention.ms") && !self.local_configs.matches("retention.bytes")
     }
+}
+
+/// Returns the first of these keys that follows the source, in a mirror with the settings `values`.
+pub fn first_copied<'a>(values: &Values, keys: &[&'a str]) -> Option<&'a str> {
+    let excluded = LazyCell::new(|| Patterns::parse(values.get("topic.properties.exclude")?));
+    keys.iter().copied().find(|key| !is_local(key) && !excluded.as_ref().is_some_and(|it| it.matches(key)))
+}
+
+fn is_local(key: &str) -> bool {
+    LOCAL.iter().any(|start| key.starts_with(start))
 }
 
 fn check_key(key: &str, value: &str) -> Result<(), String> {
@@ -228,10 +248,10 @@ impl Reader<'_> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
-    pub(crate) fn parse(lines: &[&str]) -> Result<Settings, String> {
+    fn parse(lines: &[&str]) -> Result<Settings, String> {
         let pairs = ["bootstrap.servers=a:1"].iter().chain(lines).filter_map(|line| line.split_once('='));
         Settings::parse(&pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }

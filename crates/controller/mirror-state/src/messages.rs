@@ -1,12 +1,12 @@
-//! The requests of OttlaMirror and OttlaAlterMirror. They have no `Debug`, because settings hold secrets.
-
-use std::collections::BTreeSet;
+//! The request of OttlaAlterMirror, and the JSON encoding of all messages about mirrors.
+//!
+//! The request has no `Debug`, because settings hold secrets.
 
 use bytes::Bytes;
 use ottla_types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{Values, acls::Acl};
+use crate::{Acl, Values};
 
 /// Encodes a message.
 pub fn to_json(message: &impl Serialize) -> Bytes {
@@ -20,34 +20,6 @@ pub fn to_json(message: &impl Serialize) -> Bytes {
 pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
     serde_json::from_slice(json)
         .map_err(|_| "a message about mirrors is malformed. Use one version for nodes and tools".to_owned())
-}
-
-/// A request to one broker. The answer is a list of [`Status`](crate::Status).
-#[derive(Serialize, Deserialize)]
-pub struct Query {
-    /// Name of the mirror. Empty for all.
-    pub mirror: String,
-    /// The work before the answer.
-    pub action: Action,
-}
-
-/// Work of a broker for a mirror.
-#[derive(Serialize, Deserialize)]
-pub enum Action {
-    /// None. Only this action is allowed without Alter on the cluster.
-    Describe,
-    /// Tries settings that are not stored yet.
-    Check(Values),
-    /// Copies topics, configs and ACLs now.
-    CopyTopics,
-    /// Copies the offsets of this broker's groups now.
-    CopyOffsets,
-    /// Asks the source for its end offsets, and secures the copies that have reached them.
-    Measure,
-    /// Writes and secures the markers of these stopping topics.
-    EndCopy(BTreeSet<String>),
-    /// Moves the offsets of this broker's groups back to these ends of partitions.
-    LowerOffsets(Vec<(String, i32, Offset)>),
 }
 
 /// A request to the controller. A repetition has no further effect.
@@ -111,7 +83,7 @@ pub struct TopicCopy {
     pub configs: Vec<(String, Option<String>)>,
     /// Makes a starting topic a copy. All its leaders have sealed their logs, in this leader epoch or later.
     pub sealed_epoch: Option<LeaderEpoch>,
-    /// For each partition, [an offset and its time](crate::Progress::complete_at) in milliseconds.
+    /// For each partition, an offset and its time in milliseconds, as `Progress::complete_at` returns them.
     pub complete_at: Option<Vec<(Offset, i64)>>,
 }
 

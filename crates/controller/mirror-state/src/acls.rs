@@ -1,0 +1,131 @@
+//! The ACLs of a source, and the filters that select the ones that a mirror copies.
+
+use ottla_codec::persisted::metadata::AccessControlEntryRecord;
+use ottla_config::Pattern;
+use ottla_security_core::acl::{Operation, ResourceKind};
+use serde::{Deserialize, Serialize};
+
+/// Kafka's number of the operation `ALL`.
+const ALL: i8 = 2;
+/// Kafka's numbers of the permissions.
+const PERMISSIONS: [(&str, i8); 2] = [("DENY", Acl::DENY), ("ALLOW", 3)];
+/// Most filters in one setting. More are refused.
+const MAX_FILTERS: usize = 16;
+
+/// An ACL, with Kafka's numbers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of CreateAcls")]
+pub struct Acl {
+    pub resource_type: i8,
+    pub name: String,
+    pub pattern_type: i8,
+    pub principal: String,
+    pub host: String,
+    pub operation: i8,
+    pub permission: i8,
+}
+
+impl Acl {
+    /// Kafka's number of the permission `DENY`.
+    pub const DENY: i8 = 2;
+}
+
+impl From<&AccessControlEntryRecord> for Acl {
+    fn from(record: &AccessControlEntryRecord) -> Self {
+        Self {
+            resource_type: record.resource_type,
+            name: record.resource_name.to_string(),
+            pattern_type: record.pattern_type,
+            principal: record.principal.to_string(),
+            host: record.host.to_string(),
+            operation: record.operation,
+            permission: record.permission_type,
+        }
+    }
+}
+
+/// `type;name;operation;permission;principal`. `None` matches everything.
+struct Filter {
+    resource_type: Option<i8>,
+    name: Option<Pattern>,
+    operation: Option<i8>,
+    permission: Option<i8>,
+    principal: Option<Pattern>,
+}
+
+impl Filter {
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split(';').map(str::trim);
+        let mut next = || parts.next().filter(|part| !["", "*"].contains(part));
+        let number = |part: Option<&str>, known: &[(&str, i8)]| match part {
+            Some(part) => known.iter().find(|(name, _)| name.eq_ignore_ascii_case(part)).map(|it| Some(it.1)),
+            None => Some(None),
+        };
+        let pattern = |part: Option<&str>| part.map_or(Some(None), |part| Pattern::new(part).map(Some));
+        let operations = [&Operation::ALL.map(|it| (it.name(), it as i8))[..], &[("ALL", ALL)]].concat();
+        let filter = Self {
+            resource_type: number(next(), &ResourceKind::ALL.map(|it| (it.code_name(), it as i8)))?,
+            name: pattern(next())?,
+            operation: number(next(), &operations)?,
+            permission: number(next(), &PERMISSIONS)?,
+            principal: pattern(next())?,
+        };
+        parts.next().is_none().then_some(filter)
+    }
+
+    fn matches(&self, acl: &Acl) -> bool {
+        self.resource_type.is_none_or(|it| it == acl.resource_type)
+            && self.name.as_ref().is_none_or(|it| it.matches(&acl.name))
+            && self.operation.is_none_or(|it| it == acl.operation)
+            && self.permission.is_none_or(|it| it == acl.permission)
+            && self.principal.as_ref().is_none_or(|it| it.matches(&acl.principal))
+    }
+}
+
+/// `acls.include` and `acls.exclude`.
+pub struct AclRules {
+    include: Vec<Filter>,
+    exclude: Vec<Filter>,
+}
+
+impl AclRules {
+    pub(crate) fn parse(include: &str, exclude: &str) -> Result<Self, String> {
+        let parse = |key: &str, text: &str| {
+            let parts = text.split("||").filter(|part| !part.trim().is_empty());
+            let filters: Option<Vec<Filter>> = parts.take(MAX_FILTERS + 1).map(Filter::parse).collect();
+            filters.filter(|all| all.len() <= MAX_FILTERS).ok_or_else(|| {
+                format!(
+                    "{key} must have at most {MAX_FILTERS} filters like TOPIC;orders.*;READ;ALLOW;User:ann"
+                )
+            })
+        };
+        Ok(Self { include: parse("acls.include", include)?, exclude: parse("acls.exclude", exclude)? })
+    }
+
+    /// True if the mirror leaves all ACLs alone.
+    pub fn is_off(&self) -> bool {
+        self.include.is_empty()
+    }
+
+    /// True if this ACL of the source is copied.
+    pub fn selects(&self, acl: &Acl) -> bool {
+        self.include.iter().any(|it| it.matches(acl)) && !self.exclude.iter().any(|it| it.matches(acl))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn allows_reading(topic: &'static str) -> Acl {
+        let record = AccessControlEntryRecord::default().with_resource_type(2).with_operation(3);
+        Acl::from(&record.with_resource_name(topic.into()).with_permission_type(3))
+    }
+
+    #[test]
+    fn selects_an_acl_when_only_an_including_filter_matches() {
+        let rules = AclRules::parse("GROUP || topic;a.*;READ", "*;ab").expect("valid");
+        assert_eq!(["a", "ab", "b"].map(|name| rules.selects(&allows_reading(name))), [true, false, false]);
+        assert!(AclRules::parse("TOPICS", "").is_err() && AclRules::parse("*", ";;;;;x").is_err());
+    }
+}
