@@ -19,8 +19,8 @@ use ottla_metadata::ImageCell;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
 use ottla_net::{Work, peer::PeerOptions};
 use ottla_replica_manager::ReplicaManager;
-use ottla_share_core::state::ShareStates;
 use ottla_share_manager::Deliveries;
+use ottla_share_state::state::ShareStates;
 use ottla_types::{Clock, ErrorCode, NodeId};
 
 use crate::{

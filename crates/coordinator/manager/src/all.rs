@@ -8,7 +8,7 @@ use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
 use ottla_records::Codec;
 use ottla_replica_manager::ReplicaManager;
-use ottla_share_core::state::{ShareStates, StateConfig};
+use ottla_share_state::state::{ShareStates, StateConfig};
 use ottla_transactions::{ProducerIds, Transactions, TransactionsConfig};
 use ottla_types::{Clock, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, millis};
 

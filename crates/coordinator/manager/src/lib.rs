@@ -18,7 +18,7 @@
 //!
 //! Group coordinators and the leaders of partitions reach the share coordinators through a [`StateStore`].
 //!
-//! Other crates have the rules (`groups`, `transactions`, `share-core`), the order of decisions and answers
+//! Other crates have the rules (`groups`, `transactions`, `share-state`), the order of decisions and answers
 //! (`state-machine`), the wire versions (`router`) and the logs (`replica-manager`).
 
 mod all;

@@ -7,7 +7,7 @@ use ottla_config::{Creator, StateKind};
 use ottla_metadata::Image;
 use ottla_metrics::{Counter, RecentTimes};
 use ottla_service::spawn_job_on;
-use ottla_share_core::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
+use ottla_share_state::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
 use ottla_types::{ApiError, Offset, SHARE_STATE_TOPIC};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 

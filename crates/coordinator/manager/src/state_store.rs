@@ -18,7 +18,7 @@ use futures::{
 use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
 use ottla_service::spawn_job_on;
-use ottla_share_core::{
+use ottla_share_state::{
     LogHistory, ShareKey, StateSummary, StateWrite, StoredState,
     errors::may_pass,
     state::{Delete, Initialize, Read, ShareStates, Summarize, Write},

@@ -11,7 +11,7 @@ use ottla_replica_core::{
     FetchPosition,
     fetcher::{PartitionFetch, SessionRequest},
 };
-use ottla_share_core::state;
+use ottla_share_state::state;
 use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_transactions::{self as transactions, Producer, Unwritten};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};

@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["types", "metrics", "schema-format"],
     &["state-machine", "codec", "records", "report", "clock", "avro", "protobuf", "json-schema"],
     &["metadata", "config", "storage-core"],
-    &["replica-core"],
+    &["replica-core", "share-state"],
     &[
         "controller-core",
         "groups",

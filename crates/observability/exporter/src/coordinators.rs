@@ -3,7 +3,7 @@
 
 use ottla_coordinator_manager::{Coordinators, Hosted, ShardState, transactions::Transactions};
 use ottla_metrics::{Labels, RecentTimes, Text};
-use ottla_share_core::state::ShareStates;
+use ottla_share_state::state::ShareStates;
 
 pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coordinators<Transactions>) {
     write_partitions(text, "group", groups);

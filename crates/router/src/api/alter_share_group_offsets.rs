@@ -14,7 +14,8 @@ use ottla_codec::messages::{
 use ottla_coordinator_manager::groups::share::{AlterShareOffsets, StartOffsets};
 use ottla_metadata::Image;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_share_core::{MAX_GROUP_ID_BYTES, UNKNOWN_START};
+use ottla_share_core::MAX_GROUP_ID_BYTES;
+use ottla_share_state::UNKNOWN_START;
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 use crate::{

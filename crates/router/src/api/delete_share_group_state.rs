@@ -9,7 +9,7 @@ use ottla_codec::messages::{
     delete_share_group_state_request::PartitionData,
     delete_share_group_state_response::{DeleteStateResult, PartitionResult},
 };
-use ottla_share_core::{ShareKey, state::Delete};
+use ottla_share_state::{ShareKey, state::Delete};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

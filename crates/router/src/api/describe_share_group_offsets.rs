@@ -29,7 +29,8 @@ use ottla_coordinator_manager::{
 };
 use ottla_metadata::Image;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_share_core::{MAX_GROUP_ID_BYTES, ShareKey, StateSummary, UNKNOWN_START};
+use ottla_share_core::MAX_GROUP_ID_BYTES;
+use ottla_share_state::{ShareKey, StateSummary, UNKNOWN_START};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 use tokio::time::Instant;
 

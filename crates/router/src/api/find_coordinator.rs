@@ -22,7 +22,7 @@ use ottla_codec::{
 };
 use ottla_metadata::{Image, ImageCell, Partition};
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_share_core::ShareKey;
+use ottla_share_state::ShareKey;
 use ottla_types::{
     ErrorCode, NodeId, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, partition_for_key,
 };

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
     initialize_share_group_state_request::PartitionData,
     initialize_share_group_state_response::{InitializeStateResult, PartitionResult},
 };
-use ottla_share_core::{ShareKey, state::Initialize};
+use ottla_share_state::{ShareKey, state::Initialize};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

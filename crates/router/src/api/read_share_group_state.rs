@@ -9,7 +9,7 @@ use ottla_codec::messages::{
     read_share_group_state_request::PartitionData,
     read_share_group_state_response::{PartitionResult, ReadStateResult},
 };
-use ottla_share_core::{LogHistory, ShareKey, StoredState, state::Read};
+use ottla_share_state::{LogHistory, ShareKey, StoredState, state::Read};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -12,7 +12,7 @@ use ottla_codec::messages::{
     read_share_group_state_summary_request::PartitionData,
     read_share_group_state_summary_response::{PartitionResult, ReadStateSummaryResult},
 };
-use ottla_share_core::{ShareKey, StateSummary, state::Summarize};
+use ottla_share_state::{ShareKey, StateSummary, state::Summarize};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -12,7 +12,7 @@ use ottla_codec::messages::{
     write_share_group_state_request::PartitionData,
     write_share_group_state_response::{PartitionResult, WriteStateResult},
 };
-use ottla_share_core::{LogHistory, ShareKey, StateBatch, StateWrite, state::Write};
+use ottla_share_state::{LogHistory, ShareKey, StateBatch, StateWrite, state::Write};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};

@@ -9,7 +9,7 @@ use ottla_codec::{Request, StrBytes};
 use ottla_coordinator_manager::{Coordinators, Outcome, Pending};
 use ottla_net::Work;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_share_core::{
+use ottla_share_state::{
     ShareKey,
     state::{Question, ShareStates},
 };

@@ -39,7 +39,9 @@ use records::{ALL, Records};
 pub use window::{BlockingKey, Limit, Obstacles};
 pub use writes::{Cause, DeadLetter};
 
-use crate::{DeliverySettings, RecordState, StoredState, UNKNOWN_START};
+use ottla_share_state::{RecordState, StoredState, UNKNOWN_START};
+
+use crate::DeliverySettings;
 
 /// Maximum number of records that a batch can bring into work. The rest of a larger batch follows later.
 pub const MAX_OPEN: i64 = 20_000;

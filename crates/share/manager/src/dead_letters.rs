@@ -14,7 +14,8 @@ use ottla_client::new_topic;
 use ottla_membership::{controller::ActiveController, producer::BatchWriter};
 use ottla_net::{blocking::block_in_place, peer::PeerOptions};
 use ottla_replica_manager::{LongPoll, ReadAs, Replica, ReplicaManager};
-use ottla_share_core::{DeadLetterSettings, ShareKey, delivery::DeadLetter};
+use ottla_share_core::{DeadLetterSettings, delivery::DeadLetter};
+use ottla_share_state::ShareKey;
 use ottla_types::{Clock, ErrorCode, Offset};
 use tokio::time::Instant;
 

@@ -16,10 +16,11 @@ use ottla_net::{
 };
 use ottla_replica_manager::{Replica, ReplicaManager};
 use ottla_share_core::{
-    DeliverySettings, ShareKey,
+    DeliverySettings,
     delivery::Acknowledgement,
     sessions::{Member, PARTITION_BYTES, Selection, SessionCounts, SessionFetch, Sessions},
 };
+use ottla_share_state::ShareKey;
 use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, Clock, ErrorCode, TopicPartitionId, WarnEachMinute};
 use parking_lot::{Mutex, RwLock};

@@ -9,9 +9,9 @@ use std::{
 
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica};
 use ottla_service::spawn_job_on;
-use ottla_share_core::{
-    DeliverySettings, LogHistory, OffsetReset, ShareKey, StoredState, UNKNOWN_START,
-    delivery::SharePartition,
+use ottla_share_core::{DeliverySettings, OffsetReset, delivery::SharePartition};
+use ottla_share_state::{
+    LogHistory, ShareKey, StoredState, UNKNOWN_START,
     errors::{error_for_client, is_missing, is_retriable},
     state::Initialize,
 };

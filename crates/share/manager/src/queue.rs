@@ -8,9 +8,10 @@ use ottla_net::blocking::lock;
 use ottla_replica_manager::Replica;
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
-    DeliverySettings, LogHistory, ShareKey,
+    DeliverySettings,
     delivery::{Acknowledgement, Outcome, SharePartition},
 };
+use ottla_share_state::{LogHistory, ShareKey};
 use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};

@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_net::blocking::lock;
 use ottla_replica_manager::Replica;
 use ottla_share_core::{
-    DeliverySettings, ShareKey,
+    DeliverySettings,
     delivery::{Numbers, Obstacles, SharePartition},
 };
+use ottla_share_state::ShareKey;
 use ottla_types::{ErrorCode, Offset};
 
 use crate::{Deliveries, batches::reader};

@@ -14,7 +14,8 @@ use std::{
 use futures::{StreamExt, stream};
 use ottla_net::blocking::{block_in_place, block_in_place_if, lock};
 use ottla_service::{Task, yield_now};
-use ottla_share_core::{LogHistory, ShareKey, StoredState, UNKNOWN_START, delivery::SharePartition};
+use ottla_share_core::delivery::SharePartition;
+use ottla_share_state::{LogHistory, ShareKey, StoredState, UNKNOWN_START};
 use ottla_types::{Backoff, ErrorCode, SHARE_STATE_TOPIC};
 use parking_lot::Mutex;
 use tokio::{

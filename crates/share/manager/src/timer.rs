@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_service::Task;
-use ottla_share_core::ShareKey;
+use ottla_share_state::ShareKey;
 use ottla_state_machine::TimerQueue;
 use ottla_types::{Millis, millis};
 use parking_lot::Mutex;

@@ -12,7 +12,7 @@ use ottla_groups::{
     share::{DescribeShareGroup, HasShareMember, StateChange, StateWork},
 };
 use ottla_net::blocking::block_in_place_if;
-use ottla_share_core::ShareKey;
+use ottla_share_state::ShareKey;
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 use tokio::time::timeout;
 

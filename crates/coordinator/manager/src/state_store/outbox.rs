@@ -17,7 +17,7 @@ use futures::{
 use ottla_codec::{ErrorCodes, Request};
 use ottla_net::peer::{Connections, PeerId, PeerOptions};
 use ottla_service::spawn_job;
-use ottla_share_core::{
+use ottla_share_state::{
     ShareKey,
     state::{Delete, Initialize, Question, Read, ShareStates, Summarize, Write},
 };

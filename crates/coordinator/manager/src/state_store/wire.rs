@@ -13,7 +13,7 @@ use ottla_codec::{
         read_share_group_state_summary_request as summarize, write_share_group_state_request as write,
     },
 };
-use ottla_share_core::{
+use ottla_share_state::{
     StateBatch, StateSummary, StoredState,
     state::{Delete, Initialize, Read, Summarize, Write},
 };

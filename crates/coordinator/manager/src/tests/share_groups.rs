@@ -6,7 +6,7 @@ use ottla_groups::{
     share::{ShareAnswer, ShareHeartbeat},
 };
 use ottla_net::peer::PeerOptions;
-use ottla_share_core::{ShareKey, state::StateConfig};
+use ottla_share_state::{ShareKey, state::StateConfig};
 use ottla_types::{SHARE_STATE_TOPIC, TopicPartitionId};
 
 use super::{

@@ -6,7 +6,7 @@ use ottla_codec::messages::{
     write_share_group_state_response::{PartitionResult, WriteStateResult},
 };
 use ottla_net::peer::PeerOptions;
-use ottla_share_core::{
+use ottla_share_state::{
     LogHistory, RecordState, ShareKey, StateBatch, StateWrite,
     state::{ShareStates, StateConfig, Write},
 };

@@ -6,7 +6,7 @@ use ottla_config::mirror::{TopicMirror, finished_switch};
 use ottla_groups::{self as groups, Groups, MetadataChange};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, directory::WITHDRAWN, feature};
 use ottla_replica_core::{Brokers, Event, LeaderTerm, Rules, hosting::Removal};
-use ottla_share_core::state::{self, ShareStates};
+use ottla_share_state::state::{self, ShareStates};
 use ottla_storage_core::{EpochEnd, recovery::Loss};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::{MirrorState, NO_LEADER, TopicPartition, TopicPartitionId, is_internal_topic};

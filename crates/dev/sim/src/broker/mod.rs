@@ -36,7 +36,7 @@ use std::{
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
 use ottla_replica_core::{Event, refused::Refused};
-use ottla_share_core::state::ShareStates;
+use ottla_share_state::state::ShareStates;
 use ottla_transactions::{MarkerQueue, ProducerIds, Transactions};
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use ottla_replica_core::Partition;
 use ottla_share_core::{
-    DeadLetterSettings, DeliverySettings, LogHistory, RecordState, ReleaseDelay, ShareKey, StateBatch,
-    StoredState,
+    DeadLetterSettings, DeliverySettings, ReleaseDelay,
     delivery::{Acknowledgement, AcquireMode, Acquisition, SharePartition},
+};
+use ottla_share_state::{
+    LogHistory, RecordState, ShareKey, StateBatch, StoredState,
     errors::is_missing,
     state::{Command, Read},
 };

@@ -9,7 +9,7 @@ use ottla_groups::{
     share::{DescribeShareGroup, DescribedShareGroup, StateChange, StateWork},
 };
 use ottla_metadata::Image;
-use ottla_share_core::{
+use ottla_share_state::{
     ShareKey, StoredState,
     errors::may_pass,
     state::{Answer, Command, Delete, Initialize, Prune, ShareStates, StateConfig},

@@ -22,7 +22,7 @@ use std::{
 
 use ottla_groups::{Record, modern::ModernRecord};
 use ottla_metadata::Topic;
-use ottla_share_core::ShareKey;
+use ottla_share_state::ShareKey;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, partition_for_key};
 
 use super::{Oracle, Violation, partition::History, transactions::Fate, wrong};

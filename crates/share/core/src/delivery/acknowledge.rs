@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ottla_share_state::RecordState;
 use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, ErrorCode, Offset};
 
@@ -11,7 +12,6 @@ use super::{
     locks::{give_up, retry},
     records::length,
 };
-use crate::RecordState;
 
 /// The type of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 
 use std::{ops::Range, sync::Arc};
 
+use ottla_share_state::UNKNOWN_START;
 use ottla_types::{Millis, Offset};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     entry::{Entry, Lock, State},
     records::length,
 };
-use crate::UNKNOWN_START;
 
 /// The meaning of a fetch's record limit (KIP-1206).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

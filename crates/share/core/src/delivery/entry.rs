@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use ottla_share_state::RecordState;
 use ottla_types::Millis;
 
 use super::Cause;
-use crate::RecordState;
 
 /// The state of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Decides when a leader must drop a share partition, because its state may be outdated.
 
+use ottla_share_state::{StateSummary, errors::is_retriable};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::SharePartition;
-use crate::{StateSummary, errors::is_retriable};
 
 /// The facts that the share coordinator had confirmed when a check of its state began.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +49,9 @@ impl SharePartition {
 mod tests {
     use std::sync::Arc;
 
+    use ottla_share_state::{RecordState, StateBatch, StoredState};
+
     use super::*;
-    use crate::{RecordState, StateBatch, StoredState};
 
     const SUMMARY: StateSummary = StateSummary { state_epoch: 3, leader_epoch: 5, start: 10, finished: 1 };
 

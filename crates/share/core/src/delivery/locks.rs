@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
+use ottla_share_state::RecordState;
 use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 
@@ -10,7 +11,7 @@ use super::{
     entry::{Entry, Lock, State, Storage},
     records::{ALL, length},
 };
-use crate::{DeliverySettings, RecordState, ReleaseDelay};
+use crate::{DeliverySettings, ReleaseDelay};
 
 /// The result of [`SharePartition::expire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

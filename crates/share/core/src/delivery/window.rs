@@ -3,6 +3,7 @@
 //! The stored state needs one batch for each range of finished records, and at most one for each delivered
 //! record that is open. Only a first delivery can raise that sum. So a check there keeps the state storable.
 
+use ottla_share_state::state::MAX_BATCHES;
 use ottla_types::Offset;
 
 use super::{
@@ -10,7 +11,6 @@ use super::{
     entry::{Entry, State},
     records::length,
 };
-use crate::state::MAX_BATCHES;
 
 /// Number of stored batches, or of runs of keys, from which no further batch of the log is opened.
 const MAX_PLACES: i64 = 40_000;

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use ottla_share_state::{LogHistory, RecordState, StateBatch, StateWrite};
 use ottla_types::Offset;
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     entry::{Entry, State, Storage},
     records::length,
 };
-use crate::{LogHistory, RecordState, StateBatch, StateWrite};
 
 /// Maximum number of dead letters that are written together.
 const LETTERS: i64 = 500;

@@ -23,9 +23,10 @@ use std::{error::Error, ops::Range, path::Path, str::FromStr, sync::Arc};
 
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_share_core::{
-    DeadLetterSettings, DeliverySettings, RecordState, ReleaseDelay, StateBatch, StateWrite,
+    DeadLetterSettings, DeliverySettings, ReleaseDelay,
     delivery::{Acknowledgement, AcquireMode, Acquisition, Numbers, Outcome, SharePartition, WireBatch},
 };
+use ottla_share_state::{RecordState, StateBatch, StateWrite};
 use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 

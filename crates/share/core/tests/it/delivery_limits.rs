@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use ottla_share_core::{
-    DeliverySettings, ReleaseDelay, StoredState,
+    DeliverySettings, ReleaseDelay,
     delivery::{Acknowledgement, AcquireMode, Acquisition, BlockingKey, Limit, Outcome, SharePartition},
-    state::MAX_BATCHES,
 };
+use ottla_share_state::{StoredState, state::MAX_BATCHES};
 use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ottla_share_core::{DeliverySettings, RecordState, ReleaseDelay, delivery::Outcome};
+use ottla_share_core::{DeliverySettings, ReleaseDelay, delivery::Outcome};
+use ottla_share_state::RecordState;
 use ottla_types::Offset;
 
 use crate::stand_ins::{Log, Store};

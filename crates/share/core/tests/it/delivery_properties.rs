@@ -3,9 +3,10 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_share_core::{
-    DeadLetterSettings, DeliverySettings, ReleaseDelay, StateWrite,
+    DeadLetterSettings, DeliverySettings, ReleaseDelay,
     delivery::{Acknowledgement, AcquireMode, Acquisition, Outcome, SharePartition},
 };
+use ottla_share_state::StateWrite;
 use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 use proptest::prelude::*;

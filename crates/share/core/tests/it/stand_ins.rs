@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ottla_share_core::{
-    RecordState, StateBatch, StateWrite, StoredState, UNKNOWN_START,
-    delivery::{Acquisition, BatchKeys, OfferedBatch, SharePartition},
-};
+use ottla_share_core::delivery::{Acquisition, BatchKeys, OfferedBatch, SharePartition};
+use ottla_share_state::{RecordState, StateBatch, StateWrite, StoredState, UNKNOWN_START};
 use ottla_types::Offset;
 
 /// A batch of the log.

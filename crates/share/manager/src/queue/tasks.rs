@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use ottla_net::blocking::lock;
 use ottla_service::{spawn_job_on, yield_now};
-use ottla_share_core::{
+use ottla_share_core::delivery::{Confirmed, DeadLetter};
+use ottla_share_state::{
     LogHistory, StateWrite,
-    delivery::{Confirmed, DeadLetter},
     errors::{error_for_client, is_retriable},
 };
 use ottla_types::{ApiError, Backoff, ErrorCode, Offset, WarnOnce, warn_once};

@@ -9,7 +9,7 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::groups::{ListGroups, share::InitializedPartitions};
 use ottla_net::peer::Connections;
-use ottla_share_core::ShareKey;
+use ottla_share_state::ShareKey;
 use ottla_types::{NodeId, OFFSETS_TOPIC, TopicId, TopicPartitionId};
 use tokio::time::timeout;
 

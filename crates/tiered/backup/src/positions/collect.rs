@@ -7,7 +7,7 @@ use futures::future::join_all;
 use ottla_groups::{GroupType, ListGroups, Positions, share::InitializedPartitions};
 use ottla_metadata::Image;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
-use ottla_share_core::ShareKey;
+use ottla_share_state::ShareKey;
 use ottla_tiered_core::backup::object::{Name, Part};
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicPartitionId, is_internal_topic};
 use tokio::time::timeout;

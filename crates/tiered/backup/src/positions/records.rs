@@ -9,7 +9,7 @@ use ottla_groups::{
     share::StatePartitions,
 };
 use ottla_metadata::Image;
-use ottla_share_core::{LogHistory, ShareKey, state};
+use ottla_share_state::{LogHistory, ShareKey, state};
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Positions, snapshot::Group};

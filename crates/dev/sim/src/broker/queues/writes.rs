@@ -2,8 +2,8 @@
 
 use ottla_metadata::Image;
 use ottla_replica_core::Partition;
-use ottla_share_core::{
-    delivery::{DeadLetter, SharePartition},
+use ottla_share_core::delivery::{DeadLetter, SharePartition};
+use ottla_share_state::{
     errors::is_retriable,
     state::{Command, Write},
 };

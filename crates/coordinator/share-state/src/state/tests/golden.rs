@@ -22,7 +22,7 @@ use crate::{StateSummary, StoredState};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-test_each_file::test_each_path! { in "./crates/share/core/tests/golden/state" => golden }
+test_each_file::test_each_path! { in "./crates/coordinator/share-state/tests/golden/state" => golden }
 
 fn golden(path: &Path) {
     goldenscript::run(&mut Harness::new(StateConfig::default()), path).expect("the script runs as it says");
