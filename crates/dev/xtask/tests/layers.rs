@@ -1,64 +1,72 @@
-//! Checks the structure of the workspace: the dependencies between crates, the limits of pure crates, and
-//! rules for all source files. Every failure names the file and the remedy.
+//! Checks the structure of the workspace: the order of the subjects, the limits of pure crates, and rules
+//! for all source files. Every failure names the file and the remedy.
 
 mod house;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use house::{Crate, Source, code, crates, lines_without_tests, sources};
+use house::{Crate, Dependency, Source, code, crates, lines_without_tests, sources};
 
-/// Crates by layer. A crate may only depend on crates of lower layers.
-const LAYERS: &[&[&str]] = &[
-    &["types", "metrics", "schema-format"],
-    &["state-machine", "codec", "records", "report", "clock", "avro", "protobuf", "json-schema"],
-    &["metadata", "config", "storage-core"],
-    &["replica-core", "share-state"],
-    &[
-        "controller-core",
-        "groups",
-        "share-core",
-        "transactions",
-        "security-core",
-        "tls",
-        "client-metrics",
-        "tiered-core",
-        "balancer-core",
-        "diagnosis",
-        "schemas-core",
-        "mirror-core",
-        "mirror-state",
-    ],
-    &["service"],
-    &["storage", "raft", "net", "bucket"],
-    &["replica-manager", "sasl-providers", "client", "http"],
-    &["membership", "balancer-manager"],
-    &["coordinator-manager", "tiered-manager", "gatherer", "schemas-manager"],
-    &["share-manager", "backup", "mirror-manager"],
-    &["router", "exporter", "tools", "console"],
-    &["server"],
+/// The directories of `crates/`, from the lowest to the highest (ADR 0035). A crate may use only crates of
+/// its own subject and of earlier ones. Cargo itself rejects cycles within a subject.
+const SUBJECTS: &[&str] = &[
+    "base",
+    "protocol",
+    "config",
+    "metadata",
+    "security",
+    "network",
+    "storage",
+    "replica",
+    "controller",
+    "coordinator",
+    "share",
+    "tiered",
+    "balancer",
+    "schemas",
+    "mirror",
+    "observability",
+    "console",
+    "router",
+    "tools",
+    "server",
+    "dev",
 ];
 
-/// Allowed dependencies within a layer, each with its reason.
-const BESIDE: &[(&str, &str)] = &[
-    // The raft log and the metadata log are in a log dir.
-    ("raft", "storage"),
-    // The controller computes SCRAM credentials.
-    ("controller-core", "security-core"),
-    // Plans and findings share the rule for the loss of a rack.
-    ("diagnosis", "balancer-core"),
-    // The controller stores the state of mirrors.
-    ("controller-core", "mirror-state"),
-    ("mirror-core", "mirror-state"),
-    // The filters of mirrors name the parts of ACLs.
-    ("mirror-state", "security-core"),
+/// The crates that take bytes and events and return values, without I/O. They may use only each other.
+const PURE: &[&str] = &[
+    "types",
+    "clock",
+    "state-machine",
+    "metrics",
+    "report",
+    "codec",
+    "records",
+    "config",
+    "metadata",
+    "security-core",
+    "tls",
+    "storage-core",
+    "replica-core",
+    "controller-core",
+    "mirror-state",
+    "groups",
+    "transactions",
+    "share-state",
+    "share-core",
+    "tiered-core",
+    "balancer-core",
+    "schema-format",
+    "avro",
+    "protobuf",
+    "json-schema",
+    "schemas-core",
+    "mirror-core",
+    "client-metrics",
+    "diagnosis",
 ];
-
-/// Tools outside of the layers. They may use every crate, but no crate may use them.
-const TOOLS: &[&str] = &["xtask", "bench", "fuzz", "sim"];
-
-/// The highest pure layer. Crates up to here get bytes and events, and return values, without I/O.
-const PURE: usize = 4;
 
 /// Libraries for I/O or async runtimes, which pure crates must not use.
 const IMPURE_DEPENDENCIES: &[&str] =
@@ -85,40 +93,95 @@ fn verdict(rule: &str, wrong: &[String]) {
     assert!(wrong.is_empty(), "{rule}\n{text}");
 }
 
-fn layer(name: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&name))
+fn is_pure(name: &str) -> bool {
+    PURE.contains(&name)
 }
 
-fn is_pure(name: &str) -> bool {
-    layer(name).is_some_and(|layer| layer <= PURE)
+/// Returns each crate with each of the other `crates` that it or its tests depend on.
+fn edges(crates: &[Crate]) -> impl Iterator<Item = (&Crate, &Crate)> {
+    crates.iter().flat_map(move |user| {
+        let names = user.dependencies.iter().filter_map(|used| used.name.strip_prefix("ottla-"));
+        names.filter_map(move |name| Some((user, crates.iter().find(|used| used.name == name)?)))
+    })
+}
+
+/// Describes the dependencies on crates of later subjects.
+fn upward_edges(crates: &[Crate]) -> Vec<String> {
+    let rank = |krate: &Crate| {
+        let rank = SUBJECTS.iter().position(|subject| *subject == krate.subject);
+        rank.unwrap_or_else(|| panic!("add the subject {} to SUBJECTS", krate.subject))
+    };
+    edges(crates)
+        .filter(|(user, used)| rank(used) > rank(user))
+        .map(|(user, used)| format!("{} ({}) uses {} ({})", user.name, user.subject, used.name, used.subject))
+        .collect()
+}
+
+/// Describes the dependencies of pure crates on crates that are not pure.
+fn impure_edges(crates: &[Crate]) -> Vec<String> {
+    edges(crates)
+        .filter(|(user, used)| is_pure(&user.name) && !is_pure(&used.name))
+        .map(|(user, used)| format!("{} uses {}", user.name, used.name))
+        .collect()
+}
+
+/// Returns a crate for the tests of the checks themselves.
+fn planted(subject: &str, name: &str, uses: &[&str]) -> Crate {
+    let dependency = |used| Dependency { name: format!("ottla-{used}"), dev: false };
+    Crate {
+        name: name.to_owned(),
+        subject: subject.to_owned(),
+        dependencies: uses.iter().map(dependency).collect(),
+    }
 }
 
 #[test]
-fn crates_depend_on_lower_layers_only() {
-    let mut wrong = Vec::new();
-    for Crate { name, dependencies } in crates() {
-        if TOOLS.contains(&name.as_str()) {
-            continue;
-        }
-        let Some(from) = layer(&name) else {
-            wrong.push(format!("crate {name} is in no layer: add it to LAYERS (or TOOLS) of this test"));
-            continue;
-        };
-        for used in dependencies.iter().filter_map(|d| d.name.strip_prefix("ottla-")).filter(|d| *d != name) {
-            match layer(used) {
-                Some(to) if to < from || BESIDE.contains(&(name.as_str(), used)) => {}
-                Some(to) => wrong.push(format!("{name} (layer {from}) uses {used} (layer {to})")),
-                None => wrong.push(format!("{name} uses {used}, which is in no layer")),
-            }
-        }
+fn lists_match_the_workspace() {
+    let crates = crates();
+    let found: BTreeSet<&str> = crates.iter().map(|krate| krate.subject.as_str()).collect();
+    assert_eq!(found, SUBJECTS.iter().copied().collect(), "SUBJECTS must list the directories of crates/");
+    for name in PURE {
+        assert!(crates.iter().any(|krate| krate.name == *name), "PURE lists {name}, which is not a crate");
     }
-    verdict("A crate may only depend on lower layers. Move the code down, or invert the dependency:", &wrong);
+}
+
+#[test]
+fn subjects_depend_on_earlier_subjects_only() {
+    verdict(
+        "A crate may not use a later subject. Move the code down, or invert the dependency:",
+        &upward_edges(&crates()),
+    );
+}
+
+#[test]
+fn finds_edge_when_a_crate_uses_a_later_subject() {
+    let crates = [
+        planted("storage", "storage-core", &[]),
+        planted("storage", "storage", &["storage-core", "replica-core"]),
+        planted("replica", "replica-core", &["storage-core"]),
+    ];
+    assert_eq!(upward_edges(&crates), ["storage (storage) uses replica-core (replica)"]);
+}
+
+#[test]
+fn pure_crates_depend_on_pure_crates_only() {
+    verdict("A pure crate may use only pure crates. Move the code into a driver:", &impure_edges(&crates()));
+}
+
+#[test]
+fn finds_edge_when_a_pure_crate_uses_a_driver() {
+    let crates = [
+        planted("storage", "storage-core", &[]),
+        planted("storage", "storage", &["storage-core"]),
+        planted("replica", "replica-core", &["storage-core", "storage"]),
+    ];
+    assert_eq!(impure_edges(&crates), ["replica-core uses storage"]);
 }
 
 #[test]
 fn pure_crates_use_nothing_impure() {
     let mut wrong = Vec::new();
-    for Crate { name, dependencies } in crates().into_iter().filter(|c| is_pure(&c.name)) {
+    for Crate { name, dependencies, .. } in crates().into_iter().filter(|c| is_pure(&c.name)) {
         for used in dependencies.iter().filter(|d| !d.dev && IMPURE_DEPENDENCIES.contains(&d.name.as_str())) {
             if !PURE_USES.contains(&(name.as_str(), used.name.as_str())) {
                 wrong.push(format!("ottla-{name} depends on {}", used.name));
@@ -161,7 +224,7 @@ fn background_work_uses_the_service_crate() {
     ];
     let mut wrong = Vec::new();
     for Source { path, krate, text } in sources().into_iter().filter(|s| !s.is_test()) {
-        let is_in_node = layer(&krate).is_some() && krate != "tools";
+        let is_in_node = !path.starts_with("crates/dev") && krate != "tools";
         if !is_in_node || krate == "service" || DIRECT_SPAWNS.iter().any(|file| path.ends_with(file)) {
             continue;
         }

@@ -13,6 +13,8 @@ use serde_json::Value;
 /// A crate of the workspace. `name` lacks the prefix `ottla-`.
 pub(crate) struct Crate {
     pub(crate) name: String,
+    /// The directory of `crates/` that contains it.
+    pub(crate) subject: String,
     pub(crate) dependencies: Vec<Dependency>,
 }
 
@@ -68,9 +70,16 @@ pub(crate) fn crates() -> Vec<Crate> {
         .iter()
         .map(|package| Crate {
             name: text(package, "name").trim_start_matches("ottla-").to_owned(),
+            subject: subject(&text(package, "manifest_path")),
             dependencies: list(package, "dependencies").iter().map(dependency).collect(),
         })
         .collect()
+}
+
+/// Returns the subject of the crate whose manifest has this absolute path.
+fn subject(manifest: &str) -> String {
+    let (_, below) = manifest.rsplit_once("/crates/").expect("every crate is below crates/");
+    below.split('/').next().unwrap_or_default().to_owned()
 }
 
 /// Returns every Rust file of every crate.
