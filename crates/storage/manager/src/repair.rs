@@ -20,7 +20,8 @@ use crate::{
 };
 
 /// Returns batches of another replica, from the one that contains an offset on. The second argument is the
-/// number of bytes that are needed. `None` if no replica has a healthy copy.
+/// number of bytes that are needed. `None` if no replica has a healthy copy. An empty result means that
+/// compaction has removed the batches there, which counts as [`Copied::OtherBytes`].
 pub type Source<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
 
 impl LogReader {

@@ -15,7 +15,7 @@ use super::{Asked, Broker, hosting::rules};
 use crate::{
     PlantedFault,
     env::{Env, Note},
-    log::Log,
+    log::{Batch, Log},
     message::{FetchPartition, FetchedPartition, Message, Reader, short},
     replica::Replica,
 };
@@ -55,33 +55,20 @@ impl Case {
         let response = self.response.take().ok_or(ErrorCode::NETWORK_EXCEPTION);
         match (&mut job, response.and_then(|it| if it.error.is_ok() { Ok(it) } else { Err(it.error) })) {
             (Job::Copy { results, untried }, found) => {
-                if let Some(((_, last), found)) = untried.pop().zip(found.ok())
-                    && let Some(copy) = found.batches.iter().find(|batch| !batch.is_removed())
-                    && is_candidate(
-                        log.epochs(),
-                        copy.facts.last_offset,
-                        copy.leader_epoch,
-                        found.high_watermark,
-                    )
-                {
-                    let copied = log.repair(last, copy);
-                    env.note(Note::Repairs { copied });
-                    results.insert(last, copied);
-                    untried.retain(|(_, other)| *other != last);
+                if let Some(((_, last), found)) = untried.pop().zip(found.ok()) {
+                    if served(&found).has_compacted_away(last) {
+                        // A later source may still have the batch.
+                        results.insert(last, Copied::OtherBytes);
+                    } else if let Some(copy) = candidate(log, &found) {
+                        let copied = log.repair(last, copy);
+                        env.note(Note::Repairs { copied });
+                        results.insert(last, copied);
+                        untried.retain(|(_, other)| *other != last);
+                    }
                 }
             }
             (Job::Read { source, read }, found) => {
-                let served =
-                    |FetchedPartition {
-                         log_start, local_start, high_watermark, is_stale, batches, ..
-                     }| Served {
-                        is_stale,
-                        local_start,
-                        log_start,
-                        high_watermark,
-                        last: batches.last().map(|it| it.facts.last_offset),
-                    };
-                if let Some(is_healthy) = read.answered(found.map(served)) {
+                if let Some(is_healthy) = read.answered(found.map(|it| served(&it))) {
                     return self.repair.source_read(env.now, *source, is_healthy);
                 }
             }
@@ -187,6 +174,18 @@ impl Broker {
         }
         Some(())
     }
+}
+
+fn served(found: &FetchedPartition) -> Served {
+    let FetchedPartition { log_start, local_start, high_watermark, is_stale, .. } = *found;
+    let last = found.batches.last().map(|it| it.facts.last_offset);
+    Served { log_start, local_start, high_watermark, is_stale, last }
+}
+
+/// Returns the first batch of a response, if it may replace one in `log`.
+fn candidate<'a>(log: &Log, found: &'a FetchedPartition) -> Option<&'a Batch> {
+    let first = found.batches.iter().find(|batch| !batch.is_removed());
+    first.filter(|it| is_candidate(log.epochs(), it.facts.last_offset, it.leader_epoch, found.high_watermark))
 }
 
 /// Returns the job that asks each source in turn for each damaged batch.

@@ -37,6 +37,17 @@ pub struct Served {
     pub last: Option<Offset>,
 }
 
+impl Served {
+    /// True if compaction has removed all of the source's committed batches from `offset` on, where the Fetch
+    /// began. The source will never have a copy, so this counts as [`OtherBytes`](super::Copied::OtherBytes).
+    ///
+    /// Compaction keeps the last batch below the high watermark, but a truncation can remove it afterwards.
+    pub fn has_compacted_away(&self, offset: Offset) -> bool {
+        let on_disk = self.local_start.unwrap_or(self.log_start)..self.high_watermark;
+        self.last.is_none() && on_disk.contains(&offset)
+    }
+}
+
 /// The progress of [`Step::ReadSource`](super::Step::ReadSource).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SourceRead {
@@ -171,6 +182,15 @@ mod tests {
                 Served { log_start: 0, local_start: Some(0), high_watermark: 10, is_stale, last: Some(9) };
             assert_eq!(SourceRead::default().answered(Ok(served)), Some(!is_stale));
         }
+    }
+
+    #[test]
+    fn blames_compaction_only_when_a_committed_local_offset_has_no_batch() {
+        let empty =
+            Served { log_start: 0, local_start: Some(5), high_watermark: 8, is_stale: false, last: None };
+        assert_eq!([4, 5, 7, 8].map(|offset| empty.has_compacted_away(offset)), [false, true, true, false]);
+        assert!(Served { local_start: None, ..empty }.has_compacted_away(4), "Kafka names no local start");
+        assert!(!Served { last: Some(7), ..empty }.has_compacted_away(5));
     }
 
     #[test]

@@ -53,7 +53,8 @@ impl<'a> Sources<'a> {
         Self { parts, replica, is_stopped, links: HashMap::new(), bucket }
     }
 
-    /// Returns about `bytes` of batches from `offset` on. The first of them is sound.
+    /// Returns about `bytes` of batches from `offset` on. The first of them is sound. The result is empty if
+    /// no replica has a copy, and one has compacted these batches away.
     pub(super) fn copy(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let offset = offset.max(self.replica.view().local_start);
         self.copy_from_replica(offset, bytes).or_else(|| self.download(offset, bytes))
@@ -65,14 +66,20 @@ impl<'a> Sources<'a> {
         let others =
             sources(self.parts.registry.node, image.partition_by_id(id.topic, id.partition)?, &image);
         let epochs = self.replica.lineage().epochs;
-        others.into_iter().find_map(|node| {
+        let mut is_compacted_away = false;
+        let copy = others.into_iter().find_map(|node| {
             let answer = self.fetch(node, offset, bytes).filter(|it| it.error_code == 0)?;
+            if answer.records.as_ref().is_none_or(Bytes::is_empty) {
+                is_compacted_away |= self.check(answer, offset).is_ok_and(|it| it.has_compacted_away(offset));
+                return None;
+            }
             let records = answer.records?;
             let first = batches_lenient(records.clone()).next()?.ok()?;
             first.verify_crc().ok()?;
             let epoch = first.header.partition_leader_epoch;
             is_candidate(&epochs, first.header.last_offset(), epoch, answer.high_watermark).then_some(records)
-        })
+        });
+        copy.or_else(|| is_compacted_away.then(Bytes::new))
     }
 
     /// Reads local records from the bucket, as a consumer would once their segment has left the disk.
@@ -118,6 +125,11 @@ impl<'a> Sources<'a> {
     /// Fetches batches from a broker, and checks them.
     fn verify(&mut self, node: NodeId, from: Offset) -> Result<Served, ErrorCode> {
         let answer = self.fetch(node, from, MAX_BYTES).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
+        self.check(answer, from)
+    }
+
+    /// Checks the response to a Fetch that began at `from`.
+    fn check(&self, answer: PartitionData, from: Offset) -> Result<Served, ErrorCode> {
         if answer.error_code != 0 {
             return Err(ErrorCode(answer.error_code));
         }

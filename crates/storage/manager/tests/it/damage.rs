@@ -101,6 +101,8 @@ fn refuses_a_copy_with_other_bytes() {
     );
     let copied = reader.repair(&reader.damage()[0], &mut |_, _| Some(other.bytes.clone()));
     assert_eq!(copied.expect("works"), Copied::OtherBytes);
+    let compacted_away = reader.repair(&reader.damage()[0], &mut |_, _| Some(Bytes::new()));
+    assert_eq!(compacted_away.expect("works"), Copied::OtherBytes);
     assert!(reader.read(0, 1, Offset::MAX, true).is_err());
 }
 
