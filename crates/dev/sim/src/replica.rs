@@ -143,6 +143,12 @@ impl Replica {
     /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica-manager`.
     pub(crate) fn delete_before(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
         env.note(Note::Deletes { tp: self.tp, epoch: self.partition.leader_epoch(), to });
+        self.advance_start(env, log, to);
+    }
+
+    /// Moves the log start, like `Held::advance_start` of `ottla-replica-manager`. The oracle does not take
+    /// this for a deletion, so the election must excuse the missing records.
+    pub(crate) fn advance_start(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
         self.perform(env, log, &mut effects);
         self.publish(env, log, &effects);

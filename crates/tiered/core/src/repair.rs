@@ -34,6 +34,9 @@ pub enum Step<'a> {
     /// The bucket stands in for the lost first files, up to this segment. The leader would delete their
     /// copies otherwise.
     AttachHead(&'a RemoteSegment),
+    /// The replica moves its log start to this offset, its first one on disk, and then leads. It has lost its
+    /// oldest local segments, and the remote ones are deleted, so it starts later like a log without tiering.
+    AdvanceStart(Offset),
 }
 
 /// Compares the ends of the log and of the bucket, for [`plan`].

@@ -41,6 +41,7 @@ impl Broker {
             // The metadata of a run never goes back, so this leader is replaced already.
             Step::SkipEpochs(_) => return None,
             Step::StartAt(start) => resume(env, replica, log, RemoteHead::empty_at(start), &[]),
+            Step::AdvanceStart(to) => replica.advance_start(env, log, to),
             Step::ContinueAfter(last) => {
                 let object = env.remote.get(env.rng, last.id).ok()?;
                 let producers = object.producers.at_local_start(last.offsets.end, &object.aborted);

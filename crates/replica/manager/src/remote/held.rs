@@ -81,6 +81,18 @@ impl Held {
         changed.is_some() && self.replica.sync_log_start()
     }
 
+    /// Moves the log start to `to`, and syncs it. Waits for the disk. False if the hold is over, or the disk
+    /// fails.
+    #[must_use]
+    pub fn advance_start(&self, to: Offset) -> bool {
+        let changed = self.change(|owned, effects| {
+            effects.advance_log_start = Some(to);
+            self.replica.perform(owned, effects);
+            (owned.partition.log_start() >= to).then_some(())
+        });
+        changed.is_some() && self.replica.sync_log_start()
+    }
+
     /// Puts the remote records of `head` and the [`filler`] before the local log. Waits for the disk. `None`
     /// if the hold is over, the local start has moved, or the disk fails.
     #[must_use]

@@ -75,8 +75,14 @@ pub fn plan<'a>(
     match next_step(log, held.is_incomplete, epoch, whole) {
         Step::Lead if log.log_start == log.log_end && log.log_end < deleted_end => Step::StartAt(deleted_end),
         Step::Lead => {
-            let last = held.lost_start.and_then(|start| segment_before(log, start, whole));
-            last.map_or(Step::Lead, Step::AttachHead)
+            let Some(lost_start) = held.lost_start else { return Step::Lead };
+            // Remote segments that are only missing keep their offsets, because an operator may restore them.
+            let is_remote_part_deleted = log.log_start < lost_start && lost_start <= deleted_end;
+            match segment_before(log, lost_start, whole) {
+                Some(last) => Step::AttachHead(last),
+                None if is_remote_part_deleted => Step::AdvanceStart(log.local_start),
+                None => Step::Lead,
+            }
         }
         step => step,
     }

@@ -173,6 +173,17 @@ fn skips_deleted_offsets_only_when_the_log_is_empty() {
 }
 
 #[test]
+fn starts_after_lost_files_only_when_the_remote_segments_are_deleted() {
+    let lineage = log(&[(1, 0)], 30..40);
+    let held = HeldLog { lineage, is_incomplete: true, is_current: false, lost_start: Some(20) };
+    assert_eq!(plan(&held, 9, &[], 20), Step::AdvanceStart(30));
+    assert_eq!(plan(&held, 9, &[], 10), Step::Lead, "the offsets 10 to 19 may be restored");
+    let whole = [segment(20..25, 1)];
+    assert_eq!(plan(&held, 9, &whole, 20), Step::AttachHead(&whole[0]));
+    assert_eq!(plan(&HeldLog { lost_start: None, ..held }, 9, &[], 20), Step::Lead);
+}
+
+#[test]
 fn waits_when_a_damaged_segment_may_be_the_last() {
     let intact = vec![segment(0..10, 1)];
     let waits = |base, marked, active_base| {

@@ -53,6 +53,7 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
         }
         Step::StartAt(start) => RemoteHead::empty_at(start),
         Step::AttachHead(last) => return attach_head(shared, held, log, last, &whole).await.map(|()| true),
+        Step::AdvanceStart(to) => return advance_start(held, to).map(|()| true),
         Step::Lead => return Ok(true),
     };
     let end = head.local_start;
@@ -67,6 +68,18 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
         log.log_end
     );
     Ok(true)
+}
+
+/// Lets a log begin after its lost first files, when the bucket has no records before them any more.
+fn advance_start(held: &Held, to: Offset) -> Result<(), String> {
+    if !block_in_place(|| held.advance_start(to)) {
+        return Err(NO_DISK.to_owned());
+    }
+    warn!(
+        "{} has lost its first files, and its remote segments are deleted. It now starts at offset {to}",
+        held.replica.name()
+    );
+    Ok(())
 }
 
 /// Lets the bucket stand in for the lost first files of a log.
