@@ -294,7 +294,10 @@ impl Oracle {
             Note::Served { topic, position } => self.topics.served(node, *topic, *position),
             Note::Tiers { tp, event: TierEvent::Resumed(remote, producers) } => {
                 let history = self.partitions.entry(*tp).or_default();
-                history.resumed.push((remote.end, producers.clone(), history.awaits_unclean()));
+                let last = disks.log(node, *tp).and_then(|log| log.entry(remote.end - 1));
+                let revives = remote.end > history.end()
+                    && last.is_some_and(|it| history.unclean.is_lost(remote.end - 1, it.content, it.index));
+                history.resumed.push((remote.end, producers.clone(), history.awaits_unclean() || revives));
                 // A broker with old metadata continues after the purged copies of a deleted topic.
                 if self.image.topic_by_id(tp.topic).is_none() {
                     history.deleted = history.deleted.max(remote.start.min(history.end()));

@@ -34,7 +34,8 @@ pub(super) struct History {
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
-    /// The flag is true if that leader was elected from outside the in-sync and eligible replicas.
+    /// The flag is true if that leader was elected from outside the in-sync and eligible replicas, or if the
+    /// bucket has brought back records that such an election had lost.
     pub(super) resumed: Vec<(Offset, Vec<i64>, bool)>,
     /// A replica has relied on the bucket for the records before this offset.
     pub(super) remote_end: Offset,
