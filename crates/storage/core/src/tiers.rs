@@ -47,9 +47,9 @@ impl RemoteHead {
         Self { log_start: start, local_start: start, ..Self::default() }
     }
 
-    /// True if this head has records, and a log that starts at `log_start` loses none by it.
-    pub fn extends(&self, log_start: Offset) -> bool {
-        self.log_start <= log_start && self.log_start < self.local_start
+    /// True if this head has records.
+    pub fn has_records(&self) -> bool {
+        self.log_start < self.local_start
     }
 }
 

@@ -54,8 +54,9 @@ impl Broker {
                 let object = env.remote.get(env.rng, last.id).ok()?;
                 let end = last.offsets.end.min(own.local_start);
                 let producers = object.producers.at_local_start(end, &object.aborted);
-                let head = Chain::head_of(own, &whole, last, object.epochs.entries(), producers);
-                if head.extends(replica.partition.log_start()) {
+                let log_start = replica.partition.log_start();
+                let head = Chain::head_of(own, log_start, &whole, last, object.epochs.entries(), producers);
+                if head.has_records() {
                     log.loss = replica.partition.loss_after(&head);
                     log.attach_head(&head, &object.whole_log);
                     replica.partition.head_attached(&head, log.producers(), &mut Effects::default());

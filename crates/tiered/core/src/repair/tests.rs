@@ -57,7 +57,7 @@ fn finds_head_when_the_first_files_are_lost() {
     let whole = [segment(0..10, 1), segment(10..30, 1), segment(10..20, 3), segment(10..20, 5)];
     let lost = log(&[(4, 15)], 15..40);
     assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[2]));
-    let head = crate::scan::Chain::head_of(&lost, &whole, &whole[2], &[(1, 0)], Default::default());
+    let head = Chain::head_of(&lost, 15, &whole, &whole[2], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 15));
     assert_eq!(head.epochs.entries(), [(1, 0), (3, 10)]);
 }
@@ -67,9 +67,22 @@ fn keeps_earlier_copies_when_a_lost_file_has_none() {
     let whole = [segment(0..10, 1), segment(10..20, 1), segment(30..35, 4)];
     let lost = log(&[(4, 30)], 30..40);
     assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[1]));
-    let head = crate::scan::Chain::head_of(&lost, &whole, &whole[1], &[(1, 0)], Default::default());
+    let head = Chain::head_of(&lost, 30, &whole, &whole[1], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 20));
     assert_eq!(segment_before(&lost, 25, &whole), None, "the offsets 20 to 24 were in the bucket");
+}
+
+#[test]
+fn attaches_head_when_the_oldest_remote_segments_are_gone() {
+    let whole = [segment(10..25, 3)];
+    let lost = log(&[(4, 30)], 30..40);
+    let head = |log_start, epochs: &[(LeaderEpoch, Offset)]| {
+        let head = Chain::head_of(&lost, log_start, &whole, &whole[0], epochs, Default::default());
+        (head.log_start..head.local_start, head.epochs.entries().to_vec())
+    };
+    assert_eq!(head(2, &[(1, 0), (3, 8)]), (2..25, vec![(1, 2), (3, 8)]), "they may be restored");
+    assert_eq!(head(2, &[(3, 13)]), (13..25, vec![(3, 13)]), "the earlier leader had deleted them");
+    assert_eq!(head(30, &[(1, 0), (3, 8)]), (10..25, vec![(3, 10)]), "the replica never relied on them");
 }
 
 #[test]

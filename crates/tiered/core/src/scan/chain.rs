@@ -85,8 +85,13 @@ impl Chain {
 
     /// Returns the remote part of `log`, which may end within the segment `last`. `epochs` and `producers`
     /// are from that segment's indexes.
+    ///
+    /// The replica keeps its `log_start` if the oldest segments are gone, because an operator may restore
+    /// them. If they have expired, it moves the log start once it leads. The head begins later only if the
+    /// leader that copied `last` had already deleted the earlier records.
     pub fn head_of(
         log: &Lineage,
+        log_start: Offset,
         whole: &[RemoteSegment],
         last: &RemoteSegment,
         epochs: &[(LeaderEpoch, Offset)],
@@ -96,7 +101,16 @@ impl Chain {
         cut.offsets.end = last.offsets.end.min(log.local_start);
         cut.epochs.retain(|(_, first)| *first < log.local_start);
         let segments = whole.iter().filter(|one| one.id != last.id).cloned().chain([cut]).collect();
-        Self::new(segments, epochs, producers, log.log_start..log.local_start).head
+        let remote = log.log_start..log.local_start;
+        let Self { mut head, absent, .. } = Self::new(segments, epochs, producers, remote);
+        let kept_start = absent.start.max(log_start);
+        if kept_start < head.log_start {
+            let earlier = epochs.iter().filter(|(_, first)| *first < head.log_start);
+            head.epochs = LeaderEpochs::new(earlier.chain(head.epochs.entries()).copied());
+            head.epochs.advance_start(kept_start);
+            head.log_start = kept_start;
+        }
+        head
     }
 
     /// Moves the log start back, as far as the segments reach without a gap.

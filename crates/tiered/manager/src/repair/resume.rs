@@ -93,8 +93,9 @@ async fn attach_head(
     let read = scan::indexes(&shared.bucket, last).await.map_err(|error| error.to_string())?;
     let indexes = read.map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
     let end = last.offsets.end.min(log.local_start);
-    let head = Chain::head_of(log, whole, last, &indexes.epochs, indexes.producers_before(end));
-    if head.extends(held.replica.view().log_start) {
+    let log_start = held.replica.view().log_start;
+    let head = Chain::head_of(log, log_start, whole, last, &indexes.epochs, indexes.producers_before(end));
+    if head.has_records() {
         let filler = filler(&head, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
             format!(
                 "its files with the offsets {end} to {} are lost, and no empty segment can replace them. Restore \
