@@ -159,10 +159,9 @@ impl Replica {
         if !effects.moved {
             return;
         }
-        let from = self.seen_high_watermark;
         let to = self.partition.high_watermark();
+        let from = std::mem::replace(&mut self.seen_high_watermark, to);
         if to > from {
-            self.seen_high_watermark = to;
             let epoch = self.partition.leader_epoch();
             let leads = self.partition.leads().is_some();
             env.note(Note::HighWatermark { tp: self.tp, epoch, leads, from, to });

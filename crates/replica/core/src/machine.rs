@@ -385,7 +385,7 @@ impl Partition {
             self.trusted(out);
         }
         let reached = high_watermark.clamp(self.local_start, self.log_end);
-        if reached > self.high_watermark {
+        if reached > self.high_watermark || (reached < self.high_watermark && self.may_be_copied_again()) {
             self.high_watermark = reached;
             self.high_watermark_moved(reached);
             out.moved = true;

@@ -42,6 +42,13 @@ impl Partition {
         self.leads_copy() || self.rules.mirror == Some(MirrorState::Stopping)
     }
 
+    /// True if the leader may have lost committed records and copied them again, with the same offsets and
+    /// epochs. A follower that still has them then truncates nothing, although other in-sync replicas may
+    /// lack them. So it must adopt a lower high watermark from its leader, as Kafka's followers always do.
+    pub(super) fn may_be_copied_again(&self) -> bool {
+        self.rules.mirror.is_some_and(|state| state != MirrorState::Stopped)
+    }
+
     /// Checks that no mirror owns the partition.
     ///
     /// # Errors

@@ -85,6 +85,25 @@ fn copies_only_in_a_new_epoch_when_it_has_truncated() {
     assert!(partition.accepts_copy(200, 4));
 }
 
+#[test]
+fn follower_adopts_a_lower_high_watermark_only_until_the_switch_is_over() {
+    let after_progress = |mirror| {
+        let mut partition = log(&[(3, 0)]);
+        for event in [
+            Event::RulesChanged(Rules { mirror, ..Rules::default() }),
+            Event::Follow { leader: 2, leader_epoch: 100 },
+            Event::LeaderProgress { high_watermark: 2, log_start: 0 },
+        ] {
+            partition.on(TIME, event, &mut Effects::default());
+        }
+        partition.high_watermark()
+    };
+    assert_eq!(after_progress(Some(MirrorState::Mirroring)), 2);
+    assert_eq!(after_progress(Some(MirrorState::Stopping)), 2);
+    assert_eq!(after_progress(Some(MirrorState::Stopped)), 5);
+    assert_eq!(after_progress(None), 5);
+}
+
 /// Returns the leader of a copy with five producers.
 fn with_producers() -> Partition {
     let mut partition = log(&[(3, 0)]);
