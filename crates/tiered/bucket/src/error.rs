@@ -2,7 +2,10 @@
 
 use std::{error::Error, io, time::Duration};
 
-use crate::transport::Stalled;
+use crate::{
+    symptom::{Symptom, symptoms},
+    transport::Stalled,
+};
 
 /// Maximum number of characters of a cause. The rest is cut off.
 const MAX_CAUSE_CHARS: usize = 400;
@@ -12,13 +15,22 @@ const CHECK_DIRECTORY: &str = "Check the directory, its permissions and its free
 
 /// A failed request. Its text names the object and the remedy, and has no secret.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{text}")]
-pub struct BucketError {
-    /// True if the store has answered that the object does not exist.
-    pub is_missing: bool,
-    /// True if the object is shorter or longer than the caller expects.
-    pub has_wrong_size: bool,
-    text: String,
+pub enum BucketError {
+    /// The store has answered that the object does not exist.
+    #[error("cannot {action}: the object does not exist")]
+    Missing {
+        /// The request, such as `read s3://bucket/name`.
+        action: String,
+    },
+    /// The object is shorter or longer than the caller expects.
+    #[error("{0}")]
+    WrongSize(String),
+    /// The request has failed for another reason, so nothing is known about the object.
+    #[error("{0}")]
+    Failed(String),
+    /// The object exists, but the caller must neither use nor replace it.
+    #[error("{0}")]
+    Unusable(String),
 }
 
 /// Reason for a failure. Its text may have secrets.
@@ -68,11 +80,8 @@ impl From<object_store::Error> for Cause {
 impl Cause {
     /// True if the store lacks a feature of the request. A conditional write to a directory needs hard links.
     pub(crate) fn is_unsupported(&self) -> bool {
-        let text = self.to_string();
         matches!(self, Self::Store(object_store::Error::NotImplemented { .. }))
-            || ["501 Not Implemented", "Operation not supported", "Operation not permitted"]
-                .iter()
-                .any(|words| text.contains(words))
+            || symptoms(&self.to_string()).contains(&Symptom::Unsupported)
     }
 
     /// Fails unless two sizes in bytes are equal.
@@ -80,23 +89,17 @@ impl Cause {
         if expected == found { Ok(()) } else { Err(Self::Size { expected, found }) }
     }
 
-    fn remedy(&self, text: &str) -> &'static str {
-        // The text before the answer has the object's name, which may be any word.
-        let answer = text.split_once("status code: ").map_or("", |(_, answer)| answer);
+    fn remedy(&self, symptoms: &[Symptom]) -> &'static str {
+        let has = |symptom| symptoms.contains(&symptom);
         match self {
-            _ if text.contains("No CA certificates") => {
-                "Install the system's CA certificates, or set SSL_CERT_FILE"
-            }
-            _ if lacks_bucket(text) => "Create the bucket, or correct ottla.remote.storage.url",
-            Self::Store(_) if text.contains("BadDigest") || text.contains("Md5Mismatch") => CHECK_DAMAGE,
-            Self::Store(_) if answer.to_lowercase().contains("checksum") => {
+            _ if has(Symptom::NoCertificates) => "Install the system's CA certificates, or set SSL_CERT_FILE",
+            _ if has(Symptom::NoBucket) => "Create the bucket, or correct ottla.remote.storage.url",
+            Self::Store(_) if has(Symptom::WrongDigest) => CHECK_DAMAGE,
+            Self::Store(_) if has(Symptom::ChecksumRefused) => {
                 "If the store lacks CRC64NVME, add checksum_algorithm=none to ottla.remote.storage.options"
             }
-            // The library has no typed error for a refused listing.
-            Self::Store(_) if answer.starts_with("401") || answer.starts_with("403") => {
-                "Check the credentials and their permissions"
-            }
-            Self::Store(_) if text.contains("LocalFileSystem") => CHECK_DIRECTORY,
+            Self::Store(_) if has(Symptom::AccessDenied) => "Check the credentials and their permissions",
+            Self::Store(_) if has(Symptom::LocalDirectory) => CHECK_DIRECTORY,
             Self::Store(_) | Self::Wrong(_) => {
                 "Check the store, its endpoint and region, and the credentials"
             }
@@ -114,37 +117,37 @@ impl Cause {
 }
 
 impl BucketError {
-    /// Returns the error for an object that the caller must neither use nor replace. `text` names the object
-    /// and the remedy.
-    #[must_use]
-    pub fn refusal(text: String) -> Self {
-        Self { is_missing: false, has_wrong_size: false, text }
-    }
-
     /// Describes the failure of an action, such as `read s3://bucket/name`.
     pub(crate) fn new(action: &str, cause: &Cause, secrets: &[String]) -> Self {
         let text = describe(cause, secrets);
+        let symptoms = symptoms(&text);
         let is_missing = match cause {
             Cause::Io(error) => error.kind() == io::ErrorKind::NotFound,
-            Cause::Store(object_store::Error::NotFound { .. }) => !lacks_bucket(&text),
+            Cause::Store(object_store::Error::NotFound { .. }) => !symptoms.contains(&Symptom::NoBucket),
             _ => false,
         };
-        let has_wrong_size = matches!(cause, Cause::Size { .. } | Cause::TooLarge { .. })
-            || ["416 Range Not Satisfiable", "Requested range was invalid"]
-                .iter()
-                .any(|words| text.contains(words));
-        let text = if is_missing {
-            format!("cannot {action}: the object does not exist")
-        } else {
-            format!("cannot {action}: {}. {}", text.trim_end_matches('.'), cause.remedy(&text))
-        };
-        Self { is_missing, has_wrong_size, text }
+        if is_missing {
+            return Self::Missing { action: action.to_owned() };
+        }
+        let text = format!("cannot {action}: {}. {}", text.trim_end_matches('.'), cause.remedy(&symptoms));
+        match cause {
+            Cause::Size { .. } | Cause::TooLarge { .. } => Self::WrongSize(text),
+            _ if symptoms.contains(&Symptom::InvalidRange) => Self::WrongSize(text),
+            _ => Self::Failed(text),
+        }
     }
-}
 
-/// True if the store says that the whole bucket is missing. The status is 404, as for an object.
-fn lacks_bucket(text: &str) -> bool {
-    text.contains("NoSuchBucket") || text.contains("ContainerNotFound")
+    /// True if the error is [`Missing`](Self::Missing).
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        matches!(self, Self::Missing { .. })
+    }
+
+    /// True if the error is [`WrongSize`](Self::WrongSize).
+    #[must_use]
+    pub fn has_wrong_size(&self) -> bool {
+        matches!(self, Self::WrongSize(_))
+    }
 }
 
 /// Returns an error with its causes in one line.
@@ -214,8 +217,8 @@ mod tests {
 
     #[test]
     fn reports_no_missing_object_when_bucket_is_missing() {
-        assert!(not_found("404: <Error><Code>NoSuchKey</Code></Error>").is_missing);
+        assert!(not_found("404: <Error><Code>NoSuchKey</Code></Error>").is_missing());
         let error = not_found("404: <Error><Code>NoSuchBucket</Code></Error>");
-        assert!(!error.is_missing && error.to_string().contains("Create the bucket"), "{error}");
+        assert!(!error.is_missing() && error.to_string().contains("Create the bucket"), "{error}");
     }
 }

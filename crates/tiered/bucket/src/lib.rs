@@ -11,6 +11,7 @@ mod gate;
 mod probe;
 mod settings;
 mod store;
+mod symptom;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -220,7 +221,7 @@ impl Bucket {
         Box::pin(async move {
             for name in names {
                 let deleted = self.store.change("delete", name, self.store.client.delete(name)).await;
-                deleted.or_else(|error| if error.is_missing { Ok(()) } else { Err(error) })?;
+                deleted.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) })?;
                 if let Some(root) = self.store.root.clone() {
                     let own = (*name).to_owned();
                     let tidy = tokio::task::spawn_blocking(move || directory::tidy(&root, &own));

@@ -116,7 +116,7 @@ async fn refuses_changes_when_the_root_is_missing() {
         bucket.delete(&["a/b"]).await,
     ];
     for error in errors.map(|result| result.expect_err("no root")) {
-        assert!(!error.is_missing && error.to_string().contains("mkdir"), "{error}");
+        assert!(!error.is_missing() && error.to_string().contains("mkdir"), "{error}");
     }
     assert!(!root.exists());
 }
@@ -136,10 +136,10 @@ async fn appends_to_the_same_memory_when_range_is_read() {
 async fn names_the_fault_when_object_is_missing_or_short() {
     let (_parent, _, bucket) = directory();
     bucket.put("a", Bytes::from_static(b"0123456789")).await.expect("written");
-    assert!(bucket.get("b", 10).await.expect_err("missing").is_missing);
-    assert!(bucket.get("a", 9).await.expect_err("too large").has_wrong_size);
+    assert!(bucket.get("b", 10).await.expect_err("missing").is_missing());
+    assert!(bucket.get("a", 9).await.expect_err("too large").has_wrong_size());
     let short = bucket.read("a", 5..11, BytesMut::new()).await.expect_err("short");
-    assert!(short.has_wrong_size && !short.is_missing);
+    assert!(short.has_wrong_size() && !short.is_missing());
 }
 
 #[tokio::test]

@@ -43,11 +43,11 @@ pub fn read(
         let name = description::name(bucket.prefix(), id);
         let decoded = match bucket.get(&name, MAX_DESCRIPTION_BYTES).await {
             Ok(object) => {
-                Description::check_format(&name, &object).map_err(BucketError::refusal)?;
+                Description::check_format(&name, &object).map_err(BucketError::Unusable)?;
                 Description::decode(id, &object)
             }
-            Err(error) if error.is_missing => return Ok(None),
-            Err(error) if error.has_wrong_size => Err(FormatError("it has a wrong size".to_owned())),
+            Err(error) if error.is_missing() => return Ok(None),
+            Err(error) if error.has_wrong_size() => Err(FormatError("it has a wrong size".to_owned())),
             Err(error) => return Err(error),
         };
         Ok(Some(decoded.map_err(|why| FormatError(format!("{name} is damaged: {why}")))))

@@ -30,7 +30,7 @@ pub fn read(bucket: &Bucket, topic: TopicId) -> BoxFuture<'_, Result<Notices, St
 async fn read_one(bucket: &Bucket, topic: TopicId, kind: NoticeKind) -> Result<Option<Notice>, String> {
     let name = kind.object(bucket.prefix(), topic);
     let bytes = match bucket.get(&name, MAX_BYTES).await {
-        Err(error) if error.is_missing => return Ok(None),
+        Err(error) if error.is_missing() => return Ok(None),
         read => read.map_err(|error| error.to_string())?,
     };
     let epoch = str::from_utf8(&bytes).ok().and_then(|text| text.strip_suffix('\n')?.parse().ok());

@@ -75,10 +75,11 @@ pub fn read<'a>(bucket: &'a Bucket, chosen: &'a [SegmentObjects], history: &'a H
             let Some((objects, json)) = read else { continue };
             match json {
                 Ok(json) => {
-                    Manifest::check_format(&objects.names().manifest, &json).map_err(BucketError::refusal)?;
+                    Manifest::check_format(&objects.names().manifest, &json)
+                        .map_err(BucketError::Unusable)?;
                     scan.add(bucket.prefix(), history, objects, &json);
                 }
-                Err(error) if error.is_missing => {}
+                Err(error) if error.is_missing() => {}
                 Err(_) if objects.manifest > Some(MAX_MANIFEST_BYTES) => {
                     scan.add_damaged(objects, "its manifest is too large");
                 }
@@ -138,7 +139,7 @@ pub(crate) async fn indexes(
         Err(why) => return Ok(Err(why)),
     };
     let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
-    Manifest::check_format(&names.manifest, &json).map_err(BucketError::refusal)?;
+    Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
     let object = get(bucket, &names.indexes, MAX_INDEXES_BYTES).await?;
     let whole = u64::from(u32::MAX);
     let decoded =
@@ -153,7 +154,7 @@ async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, Bucke
 async fn repeated<'a, T>(request: &(dyn Fn() -> Answer<'a, T> + Sync)) -> Result<T, BucketError> {
     for _ in 1..ATTEMPTS {
         match request().await {
-            Err(error) if !error.is_missing => {}
+            Err(error) if !error.is_missing() => {}
             answer => return answer,
         }
     }

@@ -27,7 +27,7 @@ pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(
     };
     let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| VerifyError::NotWhole(error.0))?;
     let json = match bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await {
-        Err(error) if error.is_missing || error.has_wrong_size => return Err(lacks(&names.manifest)),
+        Err(error) if error.is_missing() || error.has_wrong_size() => return Err(lacks(&names.manifest)),
         json => json?,
     };
     let manifest = Manifest::decode(&json)

@@ -129,7 +129,7 @@ impl Stored<'_> {
         let path = format!("{}{name}", self.dir);
         match self.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => name.check_format(&path, &object).map(|()| Some(name.decode(object))),
-            Err(error) if error.is_missing => Ok(None),
+            Err(error) if error.is_missing() => Ok(None),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -257,7 +257,7 @@ async fn get(
     let path = format!("{}{name}", one_backup(bucket.prefix(), incarnation));
     let entries = match bucket.get(&path, MAX_OBJECT_BYTES).await {
         Ok(object) => name.check_format(&path, &object).map(|()| name.decode(object))?,
-        Err(error) if error.is_missing => Err("it was deleted after the listing".to_owned()),
+        Err(error) if error.is_missing() => Err("it was deleted after the listing".to_owned()),
         Err(error) => return Err(error.to_string()),
     };
     Ok((path, entries))

@@ -81,7 +81,7 @@ impl Round<'_> {
         let path = self.path(&name);
         let object = match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => object,
-            Err(error) if error.is_missing => return Ok(None),
+            Err(error) if error.is_missing() => return Ok(None),
             Err(error) => return Err(error.to_string()),
         };
         name.check_format(&path, &object)?;
@@ -98,7 +98,7 @@ impl Round<'_> {
         let path = self.path(&name);
         match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => name.check_format(&path, &object),
-            Err(error) if error.is_missing || error.has_wrong_size => Ok(()),
+            Err(error) if error.is_missing() || error.has_wrong_size() => Ok(()),
             Err(error) => Err(format!("{error}. If the store can never return {path}, delete that object")),
         }
     }

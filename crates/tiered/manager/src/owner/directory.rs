@@ -50,8 +50,8 @@ impl Directory {
 pub(super) async fn read(bucket: &Bucket, object: Object) -> Result<Bytes, BucketError> {
     let name = object.name(bucket.prefix());
     match bucket.get(&name, MAX_OBJECT_BYTES).await {
-        Ok(json) => format::check_json(&name, &json).map(|()| json).map_err(BucketError::refusal),
-        Err(error) if error.is_missing || error.has_wrong_size => Ok(Bytes::new()),
+        Ok(json) => format::check_json(&name, &json).map(|()| json).map_err(BucketError::Unusable),
+        Err(error) if error.is_missing() || error.has_wrong_size() => Ok(Bytes::new()),
         Err(error) => Err(error),
     }
 }

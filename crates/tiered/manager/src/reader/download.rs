@@ -22,7 +22,7 @@ struct Failed(Failure, String);
 
 impl From<BucketError> for Failed {
     fn from(error: BucketError) -> Self {
-        let is_damage = error.is_missing || error.has_wrong_size;
+        let is_damage = error.is_missing() || error.has_wrong_size();
         Self(if is_damage { Failure::Damage } else { Failure::Store }, error.to_string())
     }
 }

@@ -33,7 +33,7 @@ pub(in crate::logs) async fn download(
             stored.chunk.check_format(id, &path, &object)?;
             Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is damaged: {why}")))
         }
-        Err(error) if error.is_missing => Ok(Err(format!("{path} is missing"))),
+        Err(error) if error.is_missing() => Ok(Err(format!("{path} is missing"))),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -1,0 +1,46 @@
+//! Recognizes the failures that `object_store` reports only as text.
+//!
+//! The library keeps the HTTP status and the store's error code in private types, so its messages are the
+//! only way to learn them. No other code of this crate decides by the text of an error.
+
+/// A fact about a failed request. One error can show several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Symptom {
+    /// The system has no CA certificates.
+    NoCertificates,
+    /// The whole bucket is missing. The status is 404, just as for a missing object.
+    NoBucket,
+    /// The store or the file system lacks a feature of the request.
+    Unsupported,
+    /// The requested range lies beyond the end of the object.
+    InvalidRange,
+    /// The store has received bytes that do not match their digest.
+    WrongDigest,
+    /// The store's answer complains about a checksum, perhaps because it lacks the algorithm.
+    ChecksumRefused,
+    /// The store has refused the credentials. The library has no typed error for a refused listing.
+    AccessDenied,
+    /// The store is a local directory.
+    LocalDirectory,
+}
+
+/// Returns all symptoms that the text of an error shows.
+pub(crate) fn symptoms(text: &str) -> Vec<Symptom> {
+    let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    // The text before the answer has the object's name, which may be any word.
+    let answer = text.split_once("status code: ").map_or("", |(_, answer)| answer);
+    let checks = [
+        (Symptom::NoCertificates, has_any(&["No CA certificates"])),
+        (Symptom::NoBucket, has_any(&["NoSuchBucket", "ContainerNotFound"])),
+        (
+            Symptom::Unsupported,
+            has_any(&["501 Not Implemented", "Operation not supported", "Operation not permitted"]),
+        ),
+        (Symptom::InvalidRange, has_any(&["416 Range Not Satisfiable", "Requested range was invalid"])),
+        (Symptom::WrongDigest, has_any(&["BadDigest", "Md5Mismatch"])),
+        (Symptom::ChecksumRefused, answer.to_lowercase().contains("checksum")),
+        (Symptom::AccessDenied, answer.starts_with("401") || answer.starts_with("403")),
+        (Symptom::LocalDirectory, has_any(&["LocalFileSystem"])),
+    ];
+    checks.into_iter().filter_map(|(symptom, is_shown)| is_shown.then_some(symptom)).collect()
+}
