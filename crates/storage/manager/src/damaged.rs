@@ -13,7 +13,8 @@ use std::{
 use crate::{
     fault::Fault,
     names,
-    store::{MARK, Store, is_damage},
+    store::{MARK, Store},
+    store_failure::StoreFailure,
 };
 
 /// Opens the store of the log dir `dir`, and replaces it if it is damaged. `wall` makes the old store's new
@@ -23,7 +24,9 @@ pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
     let why = match find_damage(&path)? {
         Some(why) => why,
         None => match open_intact(&path) {
-            Err(Fault::Store { source, .. }) if is_damage(&source) => source.to_string(),
+            Err(Fault::Store { source, .. }) if StoreFailure::of(&source) == StoreFailure::Corrupt => {
+                source.to_string()
+            }
             Err(fault) => return Err(fault),
             Ok(Ok(store)) => return Ok(store),
             Ok(Err(table)) => format!("{} is missing or cut", table.display()),

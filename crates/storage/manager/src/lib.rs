@@ -73,6 +73,7 @@ mod space;
 mod start;
 mod state;
 mod store;
+mod store_failure;
 mod stray;
 pub mod survey;
 mod sync;

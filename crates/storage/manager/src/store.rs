@@ -23,12 +23,13 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
-    ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
+    IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use crate::{
     fault::Fault,
     space::{is_cramped, space},
+    store_failure::StoreFailure,
     text::{sync_data_if_there, sync_path},
 };
 
@@ -270,21 +271,19 @@ impl Store {
     }
 
     fn fault(&self, source: rocksdb::Error) -> Fault {
-        if is_full(source.as_ref()) {
-            self.inner.refuses_writes.store(true, Ordering::Release);
-            return self.disk_full();
-        }
-        if is_damage(&source) {
-            // If even this write fails, the next start detects the damage by itself.
-            let _ = std::fs::write(self.inner.path.join(MARK), b"");
+        match StoreFailure::of(&source) {
+            StoreFailure::DiskFull => {
+                self.inner.refuses_writes.store(true, Ordering::Release);
+                return self.disk_full();
+            }
+            StoreFailure::Corrupt => {
+                // If even this write fails, the next start detects the damage by itself.
+                let _ = std::fs::write(self.inner.path.join(MARK), b"");
+            }
+            StoreFailure::Temporary => {}
         }
         Fault::Store { path: self.inner.path.clone(), source }
     }
-}
-
-/// True if an error of RocksDB means that the disk or a quota is full. Only the message shows this.
-fn is_full(message: &str) -> bool {
-    ["No space left on device", "Disk quota exceeded"].iter().any(|reason| message.contains(reason))
 }
 
 /// Returns a column family of the store at `path` that this version does not know. Only reads the manifest,
@@ -310,7 +309,10 @@ fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB,
     }
     match open(&options) {
         // The tables do not fit. The node must start anyway, because only then can it delete records.
-        Err(error) if is_full(error.as_ref()) && rewrite_write_ahead_logs(path).is_ok() => {
+        Err(error)
+            if StoreFailure::of(&error) == StoreFailure::DiskFull
+                && rewrite_write_ahead_logs(path).is_ok() =>
+        {
             open(&options.get_options_from_string("avoid_flush_during_recovery=true")?)
         }
         opened => opened,
@@ -469,18 +471,6 @@ fn family_options(cache: &Cache) -> Options {
     options
 }
 
-/// True if the error means damaged files. Errors of the system, such as missing memory or permissions, are
-/// temporary.
-pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
-    match error.kind() {
-        // RocksDB says "Invalid argument" if the column families or the comparator differ from ours. The
-        // manifest is then damaged: a store with further families was refused before.
-        ErrorKind::Corruption | ErrorKind::InvalidArgument | ErrorKind::NotFound => true,
-        ErrorKind::IOError => error.to_string().contains("No such file or directory"),
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -542,15 +532,6 @@ mod tests {
         logs.iter().for_each(|log| std::fs::write(log, b"").expect("writes"));
         let store = Store::open(dir.path()).expect("opens after the cut");
         assert_eq!(store.get(Family::Raft, b"h").expect("reads"), Some(b"vote".to_vec()));
-    }
-
-    #[test]
-    fn finds_full_disks_and_quotas_in_messages() {
-        use rustix::io::Errno;
-        let is_full = |errno: Errno| {
-            is_full(&format!("IO error: While appending to file: 000004.log: {}", io::Error::from(errno)))
-        };
-        assert_eq!([Errno::NOSPC, Errno::DQUOT, Errno::IO].map(is_full), [true, true, false]);
     }
 
     #[test]
