@@ -122,4 +122,4 @@ pub use validate::{
     BrokerResource, validate_broker_overrides, validate_group_overrides, validate_topic_change,
     validate_topic_override, validate_topic_overrides,
 };
-pub use value::{Value, java_trim};
+pub use value::{Value, ValueError, java_trim};

@@ -16,7 +16,7 @@ use crate::{
     settings::{Layers, Origin, Overrides, Setting, Settings},
     table,
     validate::tiering,
-    value::Value,
+    value::{Value, ValueError},
 };
 
 /// The text of a configuration file.
@@ -174,8 +174,12 @@ fn mirror_node_id(settings: &mut Settings) {
 
 fn check_values(settings: &Settings) -> Vec<ConfigError> {
     let bad = known(settings).filter_map(|(name, setting, key)| {
-        let problem = Value::parse(key, &setting.text).err()?;
-        Some(bad_value(name, setting, key, shorten(&problem), remedy(key, &setting.text)))
+        let problem = match Value::parse(key, &setting.text).err()? {
+            // The `ConfigError` names the key and the value already.
+            ValueError::Invalid { problem, .. } => problem,
+            error @ ValueError::EmptyItem { .. } => error.to_string(),
+        };
+        Some(bad_value(name, setting, key, &problem, remedy(key, &setting.text)))
     });
     bad.collect()
 }
@@ -213,13 +217,6 @@ fn bad_value(name: &str, setting: &Setting, key: &Key, problem: &str, remedy: St
         problem: problem.trim_end_matches('.').to_owned(),
         remedy,
     }
-}
-
-/// Removes key and value from Kafka's message, because the error has them already.
-fn shorten(problem: &str) -> &str {
-    let behind =
-        problem.strip_prefix("Invalid value").and_then(|_| problem.split_once(" for configuration "));
-    behind.and_then(|(_, rest)| rest.split_once(": ")).map_or(problem, |(_, rest)| rest)
 }
 
 /// Suggests a valid value.

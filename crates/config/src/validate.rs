@@ -13,18 +13,23 @@ use crate::{
     value::{Value, has_duplicates},
 };
 
-const NOT_DYNAMIC: &str = "Cannot update these configs dynamically";
-const NEEDS_LISTENER: &str =
-    "These security configs can be dynamically updated only per-listener using the listener prefix";
-const NEEDS_BROKER: &str =
-    "Cannot update these configs at default cluster level, broker id must be specified";
+/// The reason why no dynamic value of a key may be set on a resource. It is displayed as Kafka's message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Misplaced {
+    #[error("Cannot update these configs dynamically")]
+    NotDynamic,
+    #[error("These security configs can be dynamically updated only per-listener using the listener prefix")]
+    NeedsListener,
+    #[error("Cannot update these configs at default cluster level, broker id must be specified")]
+    NeedsBroker,
+}
 
 /// Checks one value of a topic. Kafka answers INVALID_CONFIG if it is refused.
 ///
 /// # Errors
 /// Kafka's message.
 pub fn validate_topic_override(name: &str, text: &str) -> Result<(), String> {
-    Value::parse(find(Scope::Topic, name)?, text).map(drop)
+    Value::parse(find(Scope::Topic, name)?, text).map(drop).map_err(|error| error.to_string())
 }
 
 fn find(scope: Scope, name: &str) -> Result<&'static Key, String> {
@@ -81,7 +86,7 @@ pub enum BrokerResource {
 pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource) -> Result<(), String> {
     let known =
         || overrides.iter().filter_map(|(name, text)| Some((&**name, text, table::find_broker(name)?)));
-    for problem in [NOT_DYNAMIC, NEEDS_LISTENER, NEEDS_BROKER] {
+    for problem in [Misplaced::NotDynamic, Misplaced::NeedsListener, Misplaced::NeedsBroker] {
         let refused = known().filter(|(name, _, key)| misplaced(name, key, resource) == Some(problem));
         let names: Vec<&str> = refused.map(|(name, ..)| name).collect();
         if !names.is_empty() {
@@ -99,7 +104,7 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
                 "Invalid value {class} for configuration {name}: Class {class} could not be found."
             ));
         }
-        Value::parse(key, text)?;
+        Value::parse(key, text).map_err(|error| error.to_string())?;
         // The next start would refuse such a value.
         if key.status == crate::Status::Refused && crate::refused::is_unsupported(key, text) {
             return Err(format!("Ottla supports only the default of {}.", key.name));
@@ -108,15 +113,15 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
     })
 }
 
-/// Returns Kafka's message if no value of this name may be set on the resource.
-pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<&'static str> {
+/// Returns the reason if no value of this name may be set on the resource.
+pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<Misplaced> {
     // Kafka makes the first two checks only for names without a listener prefix.
     if key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown {
-        Some(NOT_DYNAMIC)
+        Some(Misplaced::NotDynamic)
     } else if key.name == name && is_key_material(name) {
-        Some(NEEDS_LISTENER)
+        Some(Misplaced::NeedsListener)
     } else if resource == BrokerResource::Default && key.update == Update::PerBroker {
-        Some(NEEDS_BROKER)
+        Some(Misplaced::NeedsBroker)
     } else {
         None
     }

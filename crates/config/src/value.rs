@@ -22,21 +22,41 @@ pub enum Value {
     List(Vec<String>),
 }
 
+/// The reason why a text is no valid value of its key. It is displayed as Kafka's message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ValueError {
+    /// The value does not have the key's type, or is out of range.
+    #[error("Invalid value {value} for configuration {key}: {problem}")]
+    Invalid {
+        /// Name of the key.
+        key: &'static str,
+        /// The value, or the invalid item of a list.
+        value: String,
+        /// The rule that the value breaks.
+        problem: String,
+    },
+    /// A list has an empty item.
+    #[error("Configuration '{key}' values must not be empty.")]
+    EmptyItem {
+        /// Name of the key.
+        key: &'static str,
+    },
+}
+
 impl Value {
     /// Parses and checks a value of a key.
     ///
     /// # Errors
-    /// Kafka's message, with key and value, if the value does not have the key's type or is out of range.
-    pub fn parse(key: &Key, text: &str) -> Result<Self, String> {
+    /// If the value does not have the key's type or is out of range.
+    pub fn parse(key: &Key, text: &str) -> Result<Self, ValueError> {
         let value = read(key, text)?;
         check(key, &value)?;
         Ok(value)
     }
 }
 
-/// Builds Kafka's message about an invalid value.
-fn invalid(key: &Key, value: impl fmt::Display, problem: impl fmt::Display) -> String {
-    format!("Invalid value {value} for configuration {}: {problem}", key.name)
+fn invalid(key: &Key, value: impl fmt::Display, problem: impl fmt::Display) -> ValueError {
+    ValueError::Invalid { key: key.name, value: value.to_string(), problem: problem.to_string() }
 }
 
 /// Trims as Java does, which also removes all control characters below the space.
@@ -44,7 +64,7 @@ pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 
-fn read(key: &Key, text: &str) -> Result<Value, String> {
+fn read(key: &Key, text: &str) -> Result<Value, ValueError> {
     let trimmed = java_trim(text);
     let number = |parsed: Option<i64>| {
         parsed
@@ -87,11 +107,11 @@ fn drop_duplicates(items: &mut Vec<String>) {
     items.retain(|item| seen.insert(item.clone()));
 }
 
-fn check(key: &Key, value: &Value) -> Result<(), String> {
+fn check(key: &Key, value: &Value) -> Result<(), ValueError> {
     match (key.range, value) {
         (Range::ThrottledReplicas, Value::List(items)) => check_throttled(key, items),
         (_, Value::List(items)) if items.iter().any(String::is_empty) => {
-            Err(format!("Configuration '{}' values must not be empty.", key.name))
+            Err(ValueError::EmptyItem { key: key.name })
         }
         (Range::BetweenOr(low, high, other), Value::Number(n))
             if !(low..=high).contains(n) && *n != other =>
@@ -121,7 +141,7 @@ fn check(key: &Key, value: &Value) -> Result<(), String> {
 }
 
 /// Checks a number against its limits. `NaN` passes, as in Kafka.
-fn check_bounds(key: &Key, value: &Value, number: f64) -> Result<(), String> {
+fn check_bounds(key: &Key, value: &Value, number: f64) -> Result<(), ValueError> {
     let (low, high) = match key.range {
         Range::AtLeast(low) => (low as f64, f64::INFINITY),
         Range::Between(low, high) => (low as f64, high as f64),
@@ -137,14 +157,14 @@ fn check_bounds(key: &Key, value: &Value, number: f64) -> Result<(), String> {
     Ok(())
 }
 
-fn check_list(key: &Key, words: &[&str], items: &[String]) -> Result<(), String> {
+fn check_list(key: &Key, words: &[&str], items: &[String]) -> Result<(), ValueError> {
     match items.iter().find(|item| !words.contains(&item.as_str())) {
         Some(item) => Err(invalid(key, item, format_args!("String must be one of: {}", words.join(", ")))),
         None => Ok(()),
     }
 }
 
-fn check_throttled(key: &Key, items: &[String]) -> Result<(), String> {
+fn check_throttled(key: &Key, items: &[String]) -> Result<(), ValueError> {
     let is_replica = |item: &String| {
         let number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         // Kafka accepts empty items here.
@@ -162,7 +182,7 @@ fn check_throttled(key: &Key, items: &[String]) -> Result<(), String> {
     Err(invalid(key, format_args!("[{}]", items.join(", ")), problem))
 }
 
-fn check_offset_reset(key: &Key, text: &str) -> Result<(), String> {
+fn check_offset_reset(key: &Key, text: &str) -> Result<(), ValueError> {
     if matches!(text, "latest" | "earliest") || reset_duration_ms(text).is_some() {
         return Ok(());
     }

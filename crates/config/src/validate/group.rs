@@ -16,7 +16,7 @@ pub fn validate_group_overrides(overrides: &Overrides, layers: &Layers) -> Resul
     check_names(Scope::Group, overrides)?;
     for (name, text) in overrides {
         let key = find(Scope::Group, name)?;
-        let value = Value::parse(key, text)?;
+        let value = Value::parse(key, text).map_err(|error| error.to_string())?;
         if has_duplicates(key, text) {
             return Err(format!("{name} must not contain duplicate tag keys."));
         }

@@ -20,8 +20,8 @@ pub(super) fn check(values: &ConfigValues, compiled: &mut usize) -> Result<(), A
         return Err(invalid_request(format!("Unknown client metrics configuration: {name}")));
     }
     for (name, text) in values {
-        let value = find(name).map(|key| Value::parse(key, text)).transpose().map_err(invalid_config)?;
-        match value {
+        let value = find(name).map(|key| Value::parse(key, text)).transpose();
+        match value.map_err(|error| invalid_config(error.to_string()))? {
             Some(Value::Number(number)) if !INTERVAL_MS.contains(&number) => {
                 return Err(invalid_request(format!(
                     "Invalid value {number} for interval.ms, interval must be between 100 and 3600000 (1 hour)"
