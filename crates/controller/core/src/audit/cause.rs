@@ -32,6 +32,8 @@ enum Reason {
     Noticed(NodeId, &'static str),
     /// A broker's message about itself.
     Broker(NodeId, &'static str),
+    /// A heartbeat that asks for no change of its broker's state.
+    PlainHeartbeat(NodeId),
     /// A leader's AlterPartition request.
     InSync(NodeId),
     /// A request of the API with this name.
@@ -63,7 +65,7 @@ impl Cause {
             }
             Command::BrokerLost { id, .. } => Reason::Noticed(*id, "has stopped or refuses connections"),
             Command::RegisterBroker(request) => Reason::Broker(request.broker_id.0, "has started"),
-            Command::BrokerHeartbeat(request) => Reason::Broker(request.broker_id.0, wish(image, request)),
+            Command::BrokerHeartbeat(request) => heartbeat_reason(image, request),
             Command::AssignReplicasToDirs(request) => {
                 Reason::Broker(request.broker_id.0, "reported the log dirs of its replicas")
             }
@@ -105,13 +107,16 @@ impl Cause {
     /// Returns the reason for one kind of change. A heartbeat can have several wishes at once.
     pub(super) fn reason(&self, event: Event) -> String {
         match (self.reason, event) {
-            (Reason::Broker(id, _), Event::Cordoned | Event::Uncordoned) => {
+            (Reason::Broker(id, _) | Reason::PlainHeartbeat(id), Event::Cordoned | Event::Uncordoned) => {
                 format!("broker {id} reported its cordoned.log.dirs")
             }
-            (Reason::Broker(id, _), Event::DirFailed) => format!("broker {id} {FAILED_DIRS}"),
-            (Reason::Broker(id, PLAIN_HEARTBEAT), Event::Election | Event::IsrShrunk) => {
+            (Reason::Broker(id, _) | Reason::PlainHeartbeat(id), Event::DirFailed) => {
+                format!("broker {id} {FAILED_DIRS}")
+            }
+            (Reason::PlainHeartbeat(id), Event::Election | Event::IsrShrunk) => {
                 format!("followers cannot reach broker {id}")
             }
+            (Reason::PlainHeartbeat(id), _) => format!("broker {id} sent a heartbeat"),
             (Reason::Broker(id, text) | Reason::Noticed(id, text), _) => format!("broker {id} {text}"),
             (Reason::InSync(id), _) => format!("leader {id} reported its in-sync replicas"),
             (Reason::Rule(text), _) => text.to_owned(),
@@ -124,26 +129,28 @@ impl Cause {
         match (self.asker(), self.reason) {
             (Some(asker), _) => Escaped(asker.principal.as_str()).to_string(),
             (None, Reason::Rule(_) | Reason::Noticed(..)) => "the controller".to_owned(),
-            (None, Reason::Broker(id, _) | Reason::InSync(id)) => format!("node {id}"),
+            (None, Reason::Broker(id, _) | Reason::PlainHeartbeat(id) | Reason::InSync(id)) => {
+                format!("node {id}")
+            }
             (None, Reason::Request(_)) => format!("node {}", state.settings.node_id),
         }
     }
 }
 
-const PLAIN_HEARTBEAT: &str = "sent a heartbeat";
 const FAILED_DIRS: &str = "reported failed log dirs";
 
 /// Returns the part of a heartbeat that can change the broker's state or its partitions.
-fn wish(image: &Image, request: &BrokerHeartbeatRequest) -> &'static str {
+fn heartbeat_reason(image: &Image, request: &BrokerHeartbeatRequest) -> Reason {
+    let id = request.broker_id.0;
     if request.want_shut_down {
-        "shuts down"
+        Reason::Broker(id, "shuts down")
     } else if request.want_fence {
-        "asked to be fenced"
-    } else if image.broker(request.broker_id.0).is_some_and(|broker| broker.fenced) {
-        "sends heartbeats and has caught up with the metadata"
+        Reason::Broker(id, "asked to be fenced")
+    } else if image.broker(id).is_some_and(|broker| broker.fenced) {
+        Reason::Broker(id, "sends heartbeats and has caught up with the metadata")
     } else if request.offline_log_dirs.is_empty() {
-        PLAIN_HEARTBEAT
+        Reason::PlainHeartbeat(id)
     } else {
-        FAILED_DIRS
+        Reason::Broker(id, FAILED_DIRS)
     }
 }
