@@ -16,7 +16,7 @@ use ottla_net::blocking::block_in_place;
 use ottla_net::{Frame, Outcome};
 use ottla_sasl_providers::kerberos;
 use ottla_security_core::sasl::{
-    Authentication, Failure, Random, Stage, Surroundings, scram::TokenCredentials,
+    Authentication, Failure, Random, Stage, Surroundings, TokenError, scram::TokenCredentials,
 };
 use ottla_types::{Clock, ErrorCode, millis};
 use parking_lot::Mutex;
@@ -190,8 +190,8 @@ impl Authenticator {
         };
         let accepted = sasl.token(rules, token, &around)?;
         if let Some(problem) = &accepted.problem {
-            info!("Refused an OAuth token: {}", problem.details);
-            if problem.wants_keys {
+            info!("Refused an OAuth token: {problem}");
+            if matches!(problem, TokenError::NoKey(_)) {
                 self.keys.want();
             }
         }

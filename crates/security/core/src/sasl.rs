@@ -19,9 +19,9 @@ pub mod scram;
 
 pub use authentication::{Accepted, Authentication, Failure, Stage};
 pub use client::Client;
-pub use exchange::{Surroundings, TokenProblem};
+pub use exchange::Surroundings;
 pub use gssapi::{Kerberos, SecurityContext};
-pub use jwt::{KeySet, KeySets, expiry as token_expiry, token_in_response, unsigned_token};
+pub use jwt::{KeySet, KeySets, TokenError, expiry as token_expiry, token_in_response, unsigned_token};
 
 /// Random bytes for one step of a conversation.
 pub type Random = [u8; 32];

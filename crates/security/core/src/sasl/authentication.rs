@@ -7,7 +7,10 @@
 use ottla_config::{SaslListener, SaslMechanism};
 use ottla_types::Millis;
 
-use super::exchange::{Exchange, Identity, Refusal, Step, Surroundings, TokenProblem};
+use super::{
+    TokenError,
+    exchange::{Exchange, Identity, Refusal, Step, Surroundings},
+};
 use crate::Principal;
 
 /// Minimum time between two authentications of a connection, in milliseconds. Earlier ones are refused.
@@ -38,7 +41,7 @@ pub struct Accepted {
     pub lifetime_ms: i64,
     /// The reason why the client's token is invalid. The client must confirm the answer, and then gets a
     /// [`Failure`].
-    pub problem: Option<TokenProblem>,
+    pub problem: Option<TokenError>,
 }
 
 /// Reason why a client has not authenticated. Its connection must be closed.

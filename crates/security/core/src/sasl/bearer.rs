@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ottla_config::BearerRules;
 
 use super::{
-    exchange::{Refusal, Step, Surroundings, TokenProblem},
-    jwt,
+    exchange::{Refusal, Step, Surroundings},
+    jwt::{self, TokenError},
 };
 
 /// Separates the parts of a message. Alone, it confirms the error of a server.
@@ -51,14 +51,18 @@ impl Server {
                 Ok(Step::Done(Vec::new(), identity))
             }
             Err(fault) => {
-                let answer = match &fault.missing_scope {
-                    Some(scope) => format!(r#"{{"status":"insufficient_scope", "scope":"{scope}"}}"#),
-                    None => r#"{"status":"invalid_token"}"#.to_owned(),
+                let answer = match fault {
+                    TokenError::MissingScope(_) => {
+                        let scope = rules.required_scopes.join(" ");
+                        format!(r#"{{"status":"insufficient_scope", "scope":"{scope}"}}"#)
+                    }
+                    TokenError::NoKey(_) | TokenError::Invalid(_) => {
+                        r#"{"status":"invalid_token"}"#.to_owned()
+                    }
                 };
                 self.refused = Some(answer.clone());
                 // Some clients close the connection now. So the problem must be reported at once.
-                let problem = TokenProblem { details: fault.text, wants_keys: fault.wants_keys };
-                Ok(Step::Refused(answer.into(), problem))
+                Ok(Step::Refused(answer.into(), fault))
             }
         }
     }
@@ -136,10 +140,7 @@ mod tests {
         let token = jwt::unsigned_token(&BTreeMap::new(), Millis(0), 60);
         let mut server = Server::default();
         let refused = server.step(&message(&token, &BTreeMap::new()), &rules, &around);
-        assert!(
-            matches!(refused, Ok(Step::Refused(_, TokenProblem { wants_keys: true, .. }))),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Ok(Step::Refused(_, TokenError::NoKey(_)))), "{refused:?}");
         let answer = r#"{"status":"invalid_token"}"#;
         assert_eq!(server.step(&confirmation(), &rules, &around), Err(Refusal::Told(answer.into())));
     }

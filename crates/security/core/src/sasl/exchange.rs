@@ -4,7 +4,7 @@ use ottla_config::{SaslMechanism, SaslRules};
 use ottla_metadata::Image;
 use ottla_types::Millis;
 
-use super::{KeySets, Random, bearer, gssapi, plain, scram};
+use super::{KeySets, Random, TokenError, bearer, gssapi, plain, scram};
 use crate::Principal;
 
 /// Maximum size in bytes of a token with a password or its proof. Longer ones are refused before they are
@@ -59,7 +59,7 @@ pub(super) enum Step {
     Challenge(Vec<u8>),
     /// The token of an identity provider is invalid. The client gets this answer and must confirm it. Then
     /// the exchange fails.
-    Refused(Vec<u8>, TokenProblem),
+    Refused(Vec<u8>, TokenError),
     /// The client has authenticated.
     Done(Vec<u8>, Identity),
 }
@@ -85,15 +85,6 @@ pub(super) enum Refusal {
     Told(String),
     /// The client gets a general message, because this one may help an attacker.
     Hidden(String),
-}
-
-/// The reason why a token of an identity provider is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TokenProblem {
-    /// Details for the log. An attacker must not see them.
-    pub details: String,
-    /// True if the provider's keys may be old, and should be read again.
-    pub wants_keys: bool,
 }
 
 /// An exchange in progress.

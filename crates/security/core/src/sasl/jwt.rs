@@ -20,20 +20,23 @@ const SHOWN: usize = 100;
 /// would never expire.
 const MAX_LIFETIME_MS: i64 = i64::MAX / 1_000_000;
 
-/// Reason why a token is refused.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct TokenError {
-    /// A message for the log.
-    pub(super) text: String,
-    /// True if the keys may be old: they have no key for the token.
-    pub(super) wants_keys: bool,
-    /// The scope that the token lacks.
-    pub(super) missing_scope: Option<String>,
+/// Reason why a token is refused. Its text is only for the log, because it could help an attacker.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// The provider's keys have none that can verify the token. They may be old, and should be read again.
+    #[error("{0}")]
+    NoKey(String),
+    /// The token lacks this one of the required scopes.
+    #[error("the token lacks the scope {0}")]
+    MissingScope(String),
+    /// The token breaks another rule.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 impl From<String> for TokenError {
     fn from(text: String) -> Self {
-        Self { text, ..Self::default() }
+        Self::Invalid(text)
     }
 }
 
@@ -154,10 +157,7 @@ fn check_scope(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), T
     let has =
         |wanted: &&String| scopes.iter().any(|scope| scope.split_whitespace().any(|one| one == *wanted));
     match rules.required_scopes.iter().find(|wanted| !has(wanted)) {
-        Some(missing) => {
-            let text = format!("the token lacks the scope {missing}");
-            Err(TokenError { missing_scope: Some(rules.required_scopes.join(" ")), ..text.into() })
-        }
+        Some(missing) => Err(TokenError::MissingScope(missing.clone())),
         None => Ok(()),
     }
 }
@@ -323,7 +323,7 @@ mod tests {
         ];
         for (claims, wall, problem) in cases {
             let refused = result(&claims, wall).expect_err(problem);
-            assert!(refused.text.contains(problem), "{claims}: {refused:?}");
+            assert!(refused.to_string().contains(problem), "{claims}: {refused:?}");
         }
     }
 
@@ -333,7 +333,7 @@ mod tests {
         let keys = provider.keys(ID);
         let result = |header: &str, claims: &str| {
             check(&provider.sign(header, claims), &rules(), &keys, Millis(100_000))
-                .map_err(|fault| fault.text)
+                .map_err(|fault| fault.to_string())
         };
         let with = |more: &str| GOOD.replace('}', &format!(",{more}}}"));
         for more in [r#""nbf":null"#, r#""scope":["a","b"]"#, r#""scope":"a a""#, r#""scope":1"#] {
@@ -375,8 +375,9 @@ mod tests {
         let other = Provider::new();
         let keys = provider.keys(ID);
         let unsigned = format!("{}.{}.", part(r#"{"alg":"none"}"#), part(GOOD));
-        let fault =
-            |token: &str| check(token, &rules(), &keys, Millis(0)).err().map(|fault| fault.wants_keys);
+        let fault = |token: &str| {
+            check(token, &rules(), &keys, Millis(0)).err().map(|fault| matches!(fault, TokenError::NoKey(_)))
+        };
         let token = provider.sign(HEADER, GOOD);
         assert_eq!(fault(&token), None);
         assert_eq!(fault(&other.sign(HEADER, GOOD)), Some(false));
@@ -435,7 +436,7 @@ mod tests {
         assert_eq!((identity.expires, expiry(&token)), (Some(Millis(15_000)), Some(Millis(15_000))));
         let refused =
             check(&token, &wants("c"), &KeySets::default(), Millis(5000)).expect_err("no such scope");
-        assert_eq!(refused.missing_scope.as_deref(), Some("c"));
+        assert_eq!(refused, TokenError::MissingScope("c".to_owned()));
         assert!(check(&token, &wants("b"), &KeySets::default(), Millis(4000)).is_err(), "from the future");
     }
 

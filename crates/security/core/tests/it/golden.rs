@@ -22,7 +22,7 @@ use ottla_config::{BearerRules, Claim, PasswordLogin, SaslListener, SaslMechanis
 use ottla_metadata::{Fact, Image, feature::METADATA_VERSION};
 use ottla_security_core::{
     sasl::{
-        Authentication, Client, Failure, KeySets, Surroundings, TokenProblem,
+        Authentication, Client, Failure, KeySets, Surroundings, TokenError,
         scram::{Credential, Hash, MIN_ITERATIONS, TokenCredentials},
         unsigned_token,
     },
@@ -49,7 +49,7 @@ struct Connection {
     authentication: Authentication,
     token_credentials: TokenCredentials,
     /// The problem of the last token.
-    problem: Option<TokenProblem>,
+    problem: Option<TokenError>,
     now: i64,
     drawn: u8,
 }

@@ -90,7 +90,7 @@ impl KeySet {
                 shown(algorithm)
             ),
         };
-        Err(TokenError { wants_keys: true, ..text.into() })
+        Err(TokenError::NoKey(text))
     }
 }
 
@@ -256,7 +256,7 @@ mod tests {
             }
             let set = KeySet::parse(json!({ "keys": [key] }).to_string().as_bytes()).expect("valid");
             let fault = set.verify("RS256", Some("k"), b"", b"").expect_err(cause);
-            assert!(fault.text.contains(cause), "{changes}: {fault:?}");
+            assert!(fault.to_string().contains(cause), "{changes}: {fault:?}");
         }
     }
 }
