@@ -1,8 +1,10 @@
 //! Decides when a peer counts as unreachable, and when the operator is told.
 
-use std::time::Duration;
+use std::{io::ErrorKind, time::Duration};
 
 use tokio::time::Instant;
+
+use super::PeerError;
 
 /// Maximum time from a failure to the next response. After this time, the peer counts as unreachable.
 const OUTAGE_AFTER: Duration = Duration::from_secs(5);
@@ -31,13 +33,6 @@ pub(super) enum Listing {
     Unlisted,
     /// The peer has stopped cleanly, has left the cluster, or has another address.
     Gone,
-}
-
-/// The result of a probe without a response.
-pub(super) struct FailedProbe {
-    pub(super) cause: String,
-    /// True if the peer's port refuses connections.
-    pub(super) is_closed: bool,
 }
 
 /// Reason why a peer needs no more probes.
@@ -86,18 +81,19 @@ impl History {
     }
 
     /// Counts a failed probe. Returns the outage if it deserves a warning.
-    pub(super) fn probed(&mut self, probe: FailedProbe, listing: Listing, now: Instant) -> Option<Outage> {
+    pub(super) fn probed(&mut self, error: &PeerError, listing: Listing, now: Instant) -> Option<Outage> {
         let failure = self.failure.as_mut()?;
+        let is_closed = matches!(error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
         // The controller has reported the end of such a broker, which may have been a clean stop.
-        if listing == Listing::Fenced && probe.is_closed && failure.cause.is_none() {
+        if listing == Listing::Fenced && is_closed && failure.cause.is_none() {
             self.failure = None;
             return None;
         }
         if listing == Listing::Gone || now < failure.first + OUTAGE_AFTER {
             return None;
         }
-        failure.cause = Some(probe.cause);
-        let may_restart = listing == Listing::Unlisted && probe.is_closed;
+        failure.cause = Some(error.to_string());
+        let may_restart = listing == Listing::Unlisted && is_closed;
         self.outage(now).filter(|outage| !may_restart || outage.duration >= RESTART)
     }
 
@@ -119,8 +115,8 @@ impl History {
 mod tests {
     use super::*;
 
-    fn probe(is_closed: bool) -> FailedProbe {
-        FailedProbe { cause: "a cause".to_owned(), is_closed }
+    fn probe(is_closed: bool) -> PeerError {
+        if is_closed { PeerError::Connect(ErrorKind::ConnectionRefused.into()) } else { PeerError::TimedOut }
     }
 
     fn failing(start: Instant) -> History {
@@ -134,7 +130,7 @@ mod tests {
         let start = Instant::now();
         let mut history = failing(start);
         (1..99)
-            .find(|at| history.probed(probe(is_closed), listing, start + Duration::from_secs(*at)).is_some())
+            .find(|at| history.probed(&probe(is_closed), listing, start + Duration::from_secs(*at)).is_some())
     }
 
     #[test]
@@ -157,10 +153,10 @@ mod tests {
         let start = Instant::now();
         let now = start + OUTAGE_AFTER;
         let mut history = failing(start);
-        assert!(history.probed(probe(true), Listing::Active, now).is_some());
-        assert!(history.probed(probe(true), Listing::Fenced, now).is_some());
+        assert!(history.probed(&probe(true), Listing::Active, now).is_some());
+        assert!(history.probed(&probe(true), Listing::Fenced, now).is_some());
         history.succeeded(now);
-        assert_eq!(history.probed(probe(false), Listing::Active, now), None);
+        assert_eq!(history.probed(&probe(false), Listing::Active, now), None);
         assert_eq!(history.end(Listing::Active, now), Some(End::Reached));
         assert!(history.failed(now));
     }

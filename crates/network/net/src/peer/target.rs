@@ -2,7 +2,6 @@
 
 use std::{
     fmt,
-    io::ErrorKind,
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
@@ -14,8 +13,8 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::{
-    Address, Outage, PeerError, PeerId, PeerOptions,
-    outage::{End, FailedProbe, History},
+    Address, Outage, PeerId, PeerOptions,
+    outage::{End, History},
     setup::Setup,
     socket::NETWORK_TIMEOUT,
 };
@@ -113,12 +112,7 @@ impl Target {
             self.succeeded();
             return None;
         };
-        let is_closed = matches!(&error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
         let listing = options.network.listing(self);
-        self.history.lock().probed(
-            FailedProbe { cause: error.to_string(), is_closed },
-            listing,
-            Instant::now(),
-        )
+        self.history.lock().probed(&error, listing, Instant::now())
     }
 }
