@@ -29,7 +29,7 @@ use crate::{descriptor::File, link::Linker, pool::Pool, types::Types};
 
 /// Returns an [`Invalid`] with a formatted text from the current function.
 macro_rules! refuse {
-    ($($text:tt)*) => { return Err(ottla_schema_format::Invalid(format!($($text)*))) };
+    ($($text:tt)*) => { return Err(ottla_schema_format::Invalid(format!($($text)*)).into()) };
 }
 pub(crate) use refuse;
 

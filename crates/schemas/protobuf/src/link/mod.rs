@@ -30,7 +30,8 @@ static BASE: LazyLock<(Types, Symbols)> = LazyLock::new(|| {
     let types = Types { messages: vec![Arc::new(unknown)], ..Types::default() };
     let mut linker = Linker::with(types, Symbols::new());
     let bytes = built_in::descriptor(built_in::DESCRIPTOR).expect("prost-reflect has this file");
-    File::from_bytes(&bytes).and_then(|file| linker.add(&file, true, 0)).expect("this file is valid");
+    let file = File::from_bytes(&bytes).expect("this file is well-formed");
+    linker.add(&file, true, 0).expect("this file is valid");
     (linker.types, linker.names.symbols)
 });
 
@@ -84,7 +85,7 @@ impl<'a> Linker<'a> {
     }
 
     /// Links a file after its imports, and returns its index.
-    fn add(&mut self, file: &File, is_well_known: bool, depth_left: usize) -> Result<usize, Invalid> {
+    fn add(&mut self, file: &File, is_well_known: bool, depth_left: usize) -> Result<usize, LinkError> {
         let mut imports = Vec::new();
         for name in &file.imports {
             imports.push(self.import(name, depth_left)?);
@@ -113,7 +114,7 @@ impl<'a> Linker<'a> {
     }
 
     /// Returns the index of an imported file, or `None` if it is missing.
-    fn import(&mut self, name: &str, depth_left: usize) -> Result<Option<usize>, Invalid> {
+    fn import(&mut self, name: &str, depth_left: usize) -> Result<Option<usize>, LinkError> {
         match self.loaded.get(name) {
             Some(None) => refuse!("The file '{name:.200}' imports itself, directly or through others."),
             Some(&loaded) => return Ok(loaded),
@@ -132,19 +133,47 @@ impl<'a> Linker<'a> {
             }
         };
         self.loaded.insert(name.to_owned(), None);
-        let index = file.and_then(|file| self.add(&file, well_known.is_some(), depth_left - 1));
-        let index = index.map_err(|error| within(name, error))?;
+        let index = file
+            .map_err(LinkError::Own)
+            .and_then(|file| self.add(&file, well_known.is_some(), depth_left - 1))
+            .map_err(|error| error.within(name))?;
         self.loaded.insert(name.to_owned(), Some(index));
         Ok(Some(index))
     }
 }
 
-/// Adds the name of the innermost imported file to an error.
-fn within(name: &str, Invalid(error): Invalid) -> Invalid {
-    const START: &str = "The import '";
-    Invalid(if error.starts_with(START) {
-        error
-    } else {
-        format!("{START}{name:.200}' is not valid. {error}")
-    })
+/// The reason why a file cannot be linked.
+#[derive(Debug)]
+enum LinkError {
+    /// The file itself is invalid.
+    Own(Invalid),
+    /// One of its direct or indirect imports is invalid.
+    Import { name: String, error: Invalid },
+}
+
+impl LinkError {
+    /// Returns the error as the importer of the file `name` sees it. It names only the innermost import.
+    fn within(self, name: &str) -> Self {
+        match self {
+            Self::Own(error) => Self::Import { name: name.to_owned(), error },
+            Self::Import { .. } => self,
+        }
+    }
+}
+
+impl From<Invalid> for LinkError {
+    fn from(error: Invalid) -> Self {
+        Self::Own(error)
+    }
+}
+
+impl From<LinkError> for Invalid {
+    fn from(error: LinkError) -> Self {
+        match error {
+            LinkError::Own(error) => error,
+            LinkError::Import { name, error } => {
+                Self(format!("The import '{name:.200}' is not valid. {error}"))
+            }
+        }
+    }
 }
