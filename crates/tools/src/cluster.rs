@@ -23,7 +23,13 @@ use ottla_config::Jvm;
 use ottla_types::{FirstFew, NodeId};
 use serde_json::{Value, json};
 
-use crate::{Console, JAVA, client::Settings, console, exception::Exception, print, wait};
+use crate::{
+    Console, JAVA,
+    client::Settings,
+    console,
+    exception::{Class, Exception},
+    print, wait,
+};
 use args::{Args, Command, Ottla, Program};
 
 /// Exit code after an error or a refusal.
@@ -85,7 +91,7 @@ fn connect(args: &Args) -> Result<Client> {
 pub fn client(servers: &str, file: Option<&str>, environment: &[(String, String)]) -> Result<Client> {
     JAVA.get_or_init(|| Jvm::read(environment));
     let unreadable = |error: Exception| match error.class {
-        "java.nio.file.NoSuchFileException" => anyhow!("the file {error} of --command-config does not exist"),
+        Class::NoSuchFile => anyhow!("the file {error} of --command-config does not exist"),
         _ => anyhow!("cannot read the file of --command-config: {error}"),
     };
     let settings = Settings::load(file).map_err(unreadable)?.with_servers(servers);

@@ -1,10 +1,13 @@
 //! Errors as Kafka's Java tools print them: class, message and cause. Scripts look for these texts.
 
+mod class;
 mod client;
 mod errors;
 
 use ottla_client::{Error, Failure};
 use ottla_types::ErrorCode;
+
+pub(crate) use self::class::Class;
 
 /// The result of a step of a tool. Most steps fail with an exception.
 pub(crate) type Result<T, E = Exception> = std::result::Result<T, E>;
@@ -13,8 +16,8 @@ pub(crate) type Result<T, E = Exception> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct Exception {
-    /// Full name of the class.
-    pub class: &'static str,
+    /// The Java class.
+    pub class: Class,
     /// Text of the error.
     pub message: String,
     /// Kafka's error code; `NONE` for an error of the tool itself.
@@ -25,13 +28,13 @@ pub(crate) struct Exception {
 }
 
 impl Exception {
-    /// Class for wrong arguments. Some tools print the usage after such an exception.
-    pub(crate) const ILLEGAL_ARGUMENT: &'static str = "java.lang.IllegalArgumentException";
-    /// Class for errors that need no stack trace.
-    pub(crate) const TERSE: &'static str = "org.apache.kafka.tools.TerseException";
-
-    /// Returns an exception of any class.
+    /// Returns an exception of a class that is only printed. `class` is its full name.
     pub(crate) fn new(class: &'static str, message: impl Into<String>) -> Self {
+        Self::of(Class::Other(class), message)
+    }
+
+    /// Returns an exception of a class that tools may treat specially.
+    pub(crate) fn of(class: Class, message: impl Into<String>) -> Self {
         Self { class, message: message.into(), code: ErrorCode::NONE, retriable: false, cause: None }
     }
 
@@ -42,18 +45,18 @@ impl Exception {
 
     /// Returns the exception for a wrong argument.
     pub(crate) fn illegal_argument(message: impl Into<String>) -> Self {
-        Self::new(Self::ILLEGAL_ARGUMENT, message)
+        Self::of(Class::IllegalArgument, message)
     }
 
     /// Returns an exception whose message many tools print without a stack trace.
     pub(crate) fn terse(message: impl Into<String>) -> Self {
-        Self::new(Self::TERSE, message)
+        Self::of(Class::Terse, message)
     }
 
     /// Returns the exception for a file that cannot be read.
     pub(crate) fn unreadable(file: &str, fault: &std::io::Error) -> Self {
         match fault.kind() {
-            std::io::ErrorKind::NotFound => Self::new("java.nio.file.NoSuchFileException", file),
+            std::io::ErrorKind::NotFound => Self::of(Class::NoSuchFile, file),
             _ => Self::new("java.io.IOException", format!("{file}: {fault}")),
         }
     }
@@ -61,7 +64,8 @@ impl Exception {
     /// Returns the exception for an error code in a response. Without a message, the text is the default text
     /// of the code. The exception is retriable if another node must be asked, or the node is loading.
     pub(crate) fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
-        let (class, text) = errors::exception(code);
+        let class = Class::Code(code);
+        let (_, text) = errors::exception(code);
         let message = message.unwrap_or(text).to_owned();
         Self { class, message, code, retriable: Error::from_code(code, None).is_retriable(), cause: None }
     }
@@ -172,7 +176,7 @@ impl Exit {
     #[must_use]
     pub(crate) fn with_terse_message(self) -> Self {
         match self {
-            Self::Uncaught(exception) if exception.class == Exception::TERSE => {
+            Self::Uncaught(exception) if exception.class == Class::Terse => {
                 Self::refused(format!("{exception}\n"))
             }
             other => other.with_message(),
@@ -184,7 +188,7 @@ impl Exit {
     #[must_use]
     pub(crate) fn on_output(self, prefix: &str) -> Self {
         let out = match self {
-            Self::Uncaught(exception) if exception.class == Exception::TERSE => format!("{exception}\n"),
+            Self::Uncaught(exception) if exception.class == Class::Terse => format!("{exception}\n"),
             Self::Uncaught(exception) => format!("{prefix}: {exception}\n{}\n", exception.trace()),
             printed => return printed,
         };

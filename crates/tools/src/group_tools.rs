@@ -15,7 +15,7 @@ pub(crate) use list::GroupType;
 use crate::{
     client::{Client, Settings},
     console::{self, Console},
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     java,
     options::Given,
 };
@@ -49,7 +49,7 @@ pub(crate) fn end(
     console: &mut Console,
 ) -> Result<(), Exit> {
     match ended {
-        Err(Exit::Uncaught(error)) if error.class == Exception::ILLEGAL_ARGUMENT => Err(given.usage(error)),
+        Err(Exit::Uncaught(error)) if error.class == Class::IllegalArgument => Err(given.usage(error)),
         Err(Exit::Uncaught(error)) => {
             print_error(console, format_args!("Executing {kind} group command failed due to {error}"));
             console.flush();
@@ -78,7 +78,7 @@ pub(crate) fn check_available(given: &Given) -> Result<()> {
     }
     let text =
         format!("Option(s) [{}] are unavailable given other options on the command line", wrong.join(", "));
-    Err(Exception::new("joptsimple.UnavailableOptionException", text))
+    Err(Exception::of(Class::OptionParser("UnavailableOptionException"), text))
 }
 
 /// Checks that the action has its groups. `scopes` names the two options, in the order of the tool's error.

@@ -2,7 +2,7 @@
 
 use ottla_types::{SharedSort as _, TopicPartition, java_string_hash};
 
-use crate::exception::{Exception, Result};
+use crate::exception::{Class, Exception, Result};
 
 /// Number of elements that a `HashMap` expects if its creator names none.
 pub(crate) const DEFAULT_CAPACITY: usize = 16;
@@ -55,9 +55,7 @@ pub(crate) fn split(text: &str, separator: char) -> Vec<&str> {
 /// # Errors
 /// Java's exception for a text that is not a number.
 pub(crate) fn parse_int(text: &str) -> Result<i32> {
-    text.parse().map_err(|_| {
-        Exception::new("java.lang.NumberFormatException", format!("For input string: \"{text}\""))
-    })
+    text.parse().map_err(|_| Exception::of(Class::NumberFormat, format!("For input string: \"{text}\"")))
 }
 
 /// Returns a number like `Double.toString`: `1024.0`, or `1.0E7` for very large and very small numbers.

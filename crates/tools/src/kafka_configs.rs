@@ -6,10 +6,12 @@ mod quotas;
 mod resources;
 mod values;
 
+use ottla_types::ErrorCode;
+
 use crate::{
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     options::{CONFIG, Given, Syntax, flag, value},
     wait,
 };
@@ -66,14 +68,13 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 /// True if Kafka's tool prints only the message of an exception.
 fn is_plain(error: &Exception) -> bool {
-    const PLAIN: [&str; 5] = [
-        Exception::ILLEGAL_ARGUMENT,
-        "java.lang.NumberFormatException",
-        "org.apache.kafka.common.errors.InvalidConfigurationException",
-        "org.apache.kafka.common.errors.InvalidTopicException",
-        "org.apache.kafka.common.errors.UnsupportedVersionException",
-    ];
-    error.class.starts_with("joptsimple.") || PLAIN.contains(&error.class)
+    const PLAIN_CODES: [ErrorCode; 3] =
+        [ErrorCode::INVALID_CONFIG, ErrorCode::INVALID_TOPIC_EXCEPTION, ErrorCode::UNSUPPORTED_VERSION];
+    match error.class {
+        Class::IllegalArgument | Class::NumberFormat | Class::OptionParser(_) => true,
+        Class::Code(code) => PLAIN_CODES.contains(&code),
+        Class::NoSuchFile | Class::Terse | Class::Other(_) => false,
+    }
 }
 
 fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {

@@ -11,7 +11,7 @@ use std::{
 use crate::{
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     options::{CONFIG, Given, SERVERS, Syntax, flag, optional, value},
     wait,
 };
@@ -66,7 +66,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse_or_usage(args)?;
     check(&given, console)?;
     run(&given).map_err(|exit| match exit {
-        Exit::Uncaught(error) if error.class.starts_with("joptsimple.") => {
+        Exit::Uncaught(error) if matches!(error.class, Class::OptionParser(_)) => {
             Exit::refused(format!("{error}\n"))
         }
         Exit::Uncaught(error) => Exit::refused(error.trace()),

@@ -7,7 +7,7 @@ use crate::{
     admin::{Spec, topic_pattern},
     client::{Client, Settings, connect},
     console::{self, Console},
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     hints, java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
@@ -49,7 +49,7 @@ const TIMES: [(&str, i64); 6] = [
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     execute(args, console).map_err(|exit| match exit {
         Exit::Uncaught(exception) => {
-            let terse = exception.class == Exception::TERSE || exception.class.starts_with("joptsimple.");
+            let terse = matches!(exception.class, Class::Terse | Class::OptionParser(_));
             let trace = if terse { String::new() } else { exception.trace() };
             Exit::refused(format!("Error occurred: {exception}\n{trace}"))
         }
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(shown("a:-3"), Ok(Partitions::Range(0, 3)));
         assert_eq!(shown("a:5-"), Ok(Partitions::Range(5, i32::MAX)));
         for wrong in ["a:x", "a:1-2-3", "a:1:2"] {
-            let text = format!("{}: Invalid rule specification: {wrong}", Exception::TERSE);
+            let text = format!("{}: Invalid rule specification: {wrong}", Class::Terse);
             assert_eq!(shown(wrong), Err(text));
         }
     }

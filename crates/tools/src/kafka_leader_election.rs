@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, TopicPartition};
 use crate::{
     client::{Settings, connect},
     console::Console,
-    exception::{Exception, Exit, Result, failed},
+    exception::{Class, Exception, Exit, Result, failed},
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     partition_file, wait,
@@ -106,7 +106,7 @@ fn election(text: &str) -> Result<Election> {
         "unclean" => Ok(Election::Unclean),
         _ => {
             let text = format!("Cannot parse argument '{text}' of option election-type");
-            Err(Exception::new("joptsimple.OptionArgumentConversionException", text))
+            Err(Exception::of(Class::OptionParser("OptionArgumentConversionException"), text))
         }
     }
 }

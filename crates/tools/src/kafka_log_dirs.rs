@@ -12,7 +12,7 @@ use crate::{
     admin::text,
     client::{Client, Settings, connect},
     console::Console,
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     java,
     options::{CONFIG, Given, SERVERS, Syntax, flag, value},
     wait,
@@ -98,7 +98,7 @@ fn log_dirs(results: Vec<DescribeLogDirsResult>, topics: &[&str]) -> Vec<Json> {
             partitions.into_iter().map(|(at, partition)| show_partition(&at, partition)).collect();
         let error = match ErrorCode(result.error_code) {
             ErrorCode::NONE => Json::Null,
-            code => Json::Text(text(Exception::from_code(code, None).class)),
+            code => Json::Text(text(&Class::Code(code).to_string())),
         };
         object(vec![
             ("logDir", Json::Text(text(&result.log_dir))),

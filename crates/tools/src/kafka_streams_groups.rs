@@ -6,7 +6,7 @@ mod offsets;
 
 use crate::{
     console::Console,
-    exception::{Exception, Exit},
+    exception::{Class, Exit},
     group_tools::{
         self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
     },
@@ -61,9 +61,7 @@ const STREAMS: GroupType = GroupType {
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     run(args, console).map_err(|exit| match exit {
-        Exit::Uncaught(error)
-            if error.class == Exception::ILLEGAL_ARGUMENT || error.class.starts_with("joptsimple.") =>
-        {
+        Exit::Uncaught(error) if matches!(error.class, Class::IllegalArgument | Class::OptionParser(_)) => {
             SYNTAX.usage(error)
         }
         Exit::Uncaught(error) => Exit::Printed {

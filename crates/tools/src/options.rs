@@ -11,7 +11,7 @@ use ottla_security_core::Principal;
 
 use crate::{
     KAFKA_VERSION,
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     hints,
 };
 
@@ -161,13 +161,16 @@ fn looks_like_an_option(arg: &str) -> bool {
 
 fn lacks_value(name: &str) -> Exception {
     let text = format!("Option {name} requires an argument");
-    Exception::new("joptsimple.OptionMissingRequiredArgumentException", text)
+    Exception::of(Class::OptionParser("OptionMissingRequiredArgumentException"), text)
 }
 
 /// A single dash begins a group of one-letter options, of which Kafka's tools have none.
 fn unrecognized(arg: &str, name: &str) -> Exception {
     let name: String = if arg.starts_with("--") { name.into() } else { name.chars().take(1).collect() };
-    Exception::new("joptsimple.UnrecognizedOptionException", format!("{name} is not a recognized option"))
+    Exception::of(
+        Class::OptionParser("UnrecognizedOptionException"),
+        format!("{name} is not a recognized option"),
+    )
 }
 
 impl Given {
@@ -206,7 +209,7 @@ impl Given {
             [value] => Ok(Some(value)),
             _ => {
                 let text = format!("Found multiple arguments for option {name}, but you asked for only one");
-                Err(Exception::new("joptsimple.MultipleArgumentsForOptionException", text))
+                Err(Exception::of(Class::OptionParser("MultipleArgumentsForOptionException"), text))
             }
         }
     }
@@ -219,7 +222,7 @@ impl Given {
         let Some(text) = self.value(name)? else { return Ok(None) };
         text.parse().map(Some).map_err(|_| {
             let text = format!("Cannot parse argument '{text}' of option {name}");
-            Exception::new("joptsimple.OptionArgumentConversionException", text)
+            Exception::of(Class::OptionParser("OptionArgumentConversionException"), text)
         })
     }
 

@@ -6,7 +6,7 @@ use ottla_types::{NodeId, SharedSort as _, TopicPartition};
 use serde_json::{Map, Value};
 
 use crate::{
-    exception::{Exception, Result, failed},
+    exception::{Class, Exception, Result, failed},
     java,
 };
 
@@ -22,7 +22,7 @@ fn wrong(text: impl Into<String>) -> Exception {
 fn read(file: &str) -> Result<String> {
     fs::read_to_string(file).map_err(|fault| {
         let cause = match fault.kind() {
-            std::io::ErrorKind::NotFound => Exception::new("java.nio.file.NoSuchFileException", file),
+            std::io::ErrorKind::NotFound => Exception::of(Class::NoSuchFile, file),
             _ => Exception::new("java.nio.file.FileSystemException", format!("{file}: {fault}")),
         };
         Exception::new("java.io.IOException", format!("Unable to read file {file}")).caused_by(cause)

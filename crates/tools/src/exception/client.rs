@@ -129,7 +129,7 @@ mod tests {
         let exception = Exception::from(error);
         let class = "org.apache.kafka.common.errors.TimeoutException";
         let text = "Timed out waiting for a node assignment. Call: listTopics";
-        assert_eq!((exception.class, exception.message.as_str(), exception.retriable), (class, text, true));
+        assert_eq!((exception.full(), exception.retriable), (format!("{class}: {text}"), true));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use ottla_security_core::acl::{Operation, Resource, ResourceKind};
 
 use super::acl::{ALL, ALLOW, Acls, DENY, Entry, LITERAL, PATTERN_TYPES, Pattern, kind_name, operation_name};
 use crate::{
-    exception::{Exception, Exit, Result},
+    exception::{Class, Exception, Exit, Result},
     options::Given,
 };
 
@@ -28,7 +28,7 @@ pub(super) fn pattern_type(given: &Given) -> Result<i8> {
     let found = PATTERN_TYPES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
     found.map(|(code, _)| *code).ok_or_else(|| {
         let text = format!("Cannot parse argument '{text}' of option resource-pattern-type");
-        Exception::new("joptsimple.OptionArgumentConversionException", text)
+        Exception::of(Class::OptionParser("OptionArgumentConversionException"), text)
     })
 }
 

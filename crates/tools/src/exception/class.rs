@@ -1,0 +1,40 @@
+//! The Java class of an exception. Kafka's tools choose by the class how they report an error.
+
+use std::fmt;
+
+use ottla_types::ErrorCode;
+
+use super::errors;
+
+/// The class of an [`Exception`](super::Exception). It is displayed as its full Java name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// A wrong argument. Some tools print their usage after such an exception.
+    IllegalArgument,
+    /// A text that is not a number.
+    NumberFormat,
+    /// A file that does not exist.
+    NoSuchFile,
+    /// An error that needs no stack trace.
+    Terse,
+    /// An error of joptsimple, the parser of options, with the name of its class in that package.
+    OptionParser(&'static str),
+    /// The exception of one of Kafka's error codes.
+    Code(ErrorCode),
+    /// A class that is only printed, with its full name.
+    Other(&'static str),
+}
+
+impl fmt::Display for Class {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::IllegalArgument => f.write_str("java.lang.IllegalArgumentException"),
+            Self::NumberFormat => f.write_str("java.lang.NumberFormatException"),
+            Self::NoSuchFile => f.write_str("java.nio.file.NoSuchFileException"),
+            Self::Terse => f.write_str("org.apache.kafka.tools.TerseException"),
+            Self::OptionParser(name) => write!(f, "joptsimple.{name}"),
+            Self::Code(code) => f.write_str(errors::exception(code).0),
+            Self::Other(name) => f.write_str(name),
+        }
+    }
+}
