@@ -80,6 +80,7 @@ impl LeaderEpochs {
             self.entries.drain(..covering - 1);
             let first = self.entries.first_mut().expect("the covering epoch stays");
             first.1 = first.1.max(start);
+            debug_assert!(self.entries.get(1).is_none_or(|next| start < next.1), "the offsets ascend");
         }
     }
 

@@ -81,6 +81,7 @@ impl Judgement {
 
 /// Decides where a log ends, and whether it can be opened. `segments` are in the order of their base offsets.
 pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
+    debug_assert!(segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (mut keep, mut gaps) = usable(expected, segments);
     let has_lost_start = gaps.first().zip(segments.first()).is_some_and(|(gap, first)| gap.end == first.base);
     let lost_start = has_lost_start.then(|| gaps.remove(0));
@@ -90,6 +91,7 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
     }
     let end = segments[..keep].last().map_or(expected.start, |last| last.end.max(expected.start));
     gaps.retain(|gap| gap.end <= end);
+    debug_assert!(gaps.is_sorted_by_key(|gap| gap.start), "the gaps ascend");
     let lost_end = (end < expected.synced).then_some(end..expected.synced);
     let loss = if gaps.is_empty() && lost_end.is_none() {
         lost_start.as_ref().map(|lost| Loss::Start { former_start: lost.start })

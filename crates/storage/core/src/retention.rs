@@ -75,6 +75,10 @@ impl StoredLog<'_> {
         if limits.ms >= 0 {
             gone = self.end_of_old(gone, |segment| now.0.saturating_sub(segment.newest.0) > limits.ms);
         }
+        debug_assert!(
+            gone == 0 || self.end_of(gone - 1) <= self.high_watermark.max(self.log_start),
+            "records at or after the high watermark are never deleted"
+        );
         (gone > 0).then(|| Expired {
             log_start: self.end_of(gone - 1).max(self.log_start),
             roll: gone == self.segments.len(),

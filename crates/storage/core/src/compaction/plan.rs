@@ -58,6 +58,7 @@ pub struct Dirtiness {
 
 /// Assesses a log at time `now`. Returns `None` if it has nothing to clean.
 pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Option<Dirtiness> {
+    debug_assert!(log.segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (active, sealed) = log.segments.split_last()?;
     let first_dirty =
         log.cleaned_to.filter(|to| (log.log_start..=log.log_end).contains(to)).unwrap_or(log.log_start);
@@ -95,6 +96,7 @@ pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Optio
 /// `end` is the offset after the last segment. It can be greater than `to`, because a cleaning may end within
 /// a segment.
 pub fn groups(segments: &[SegmentFacts], to: Offset, end: Offset, max_bytes: u64) -> Vec<Range<usize>> {
+    debug_assert!(segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let count = segments.partition_point(|segment| segment.base < to);
     let mut groups = Vec::new();
     let mut from = 0;

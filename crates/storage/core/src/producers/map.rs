@@ -29,6 +29,7 @@ struct Block {
 impl Block {
     /// Packs sorted entries. `None` if there are none.
     fn of(entries: &[(ProducerId, ProducerState)]) -> Option<Self> {
+        debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0), "the ids of a block ascend");
         let (first, state) = entries.first()?;
         let mut block = Self { base: Base::of(*first, state), last: *first, bytes: Vec::new() };
         for (id, state) in entries {
@@ -179,9 +180,14 @@ impl ProducerMap {
 
     fn add_block(&mut self, entries: &[(ProducerId, ProducerState)]) {
         if let Some(block) = Block::of(entries) {
+            let key = entries[0].0;
+            debug_assert!(
+                self.blocks.range(..=key).next_back().is_none_or(|(_, earlier)| earlier.last < key),
+                "a key is above all ids of earlier blocks"
+            );
             self.len += entries.len();
             self.size += block.size();
-            self.blocks.insert(entries[0].0, block);
+            self.blocks.insert(key, block);
         }
     }
 }
