@@ -119,6 +119,7 @@ struct Stripes {
 
 impl Stripes {
     fn new(brokers: &[UsableBroker], active: usize, rng: &mut dyn FnMut() -> u64) -> Self {
+        debug_assert!(active > 0, "some rack has an active broker");
         let mut by_rack: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
         for broker in brokers {
             let rack = by_rack.entry(broker.rack.as_deref()).or_default();
@@ -162,6 +163,7 @@ impl Stripes {
             }
             at = (at + 1) % count;
         }
+        debug_assert!((1..factor).all(|at| !chosen[..at].contains(&chosen[at])), "the replicas are distinct");
         self.partition += 1;
         self.start = (self.start + 1) % count;
         chosen

@@ -281,6 +281,7 @@ impl<M: Machine> Core<M> {
 
     /// Passes a command to the machine. `token` identifies the answer and must not be reused.
     pub fn command(&mut self, token: Token, command: M::Command, ctx: &mut Ctx<'_>) {
+        debug_assert!(!self.waiting.contains(&token), "a token is not reused");
         if !self.machine.is_active() || self.leaving {
             let leader = self.leader().filter(|id| *id != self.options.node_id);
             self.answers.push_back((token, Err(SubmitError::NotLeader { leader })));
