@@ -86,8 +86,10 @@ impl ClusterView {
     /// Returns Kafka's hash of the existing topics among `names`, which are sorted (KIP-1101). With the same
     /// hash, a group moves between Kafka and Ottla without a new assignment.
     pub(crate) fn hash<'a>(&mut self, names: impl IntoIterator<Item = &'a Arc<str>>) -> i64 {
+        let topics: Vec<_> = names.into_iter().filter_map(|name| self.image.topic(name)).collect();
+        debug_assert!(topics.is_sorted_by_key(|topic| &topic.name), "Kafka hashes topics in sorted order");
         let mut bytes = Vec::new();
-        for topic in names.into_iter().filter_map(|name| self.image.topic(name)) {
+        for topic in topics {
             let hash = self.hashes.entry(topic.name.clone()).or_insert_with(|| hash_of(topic, &self.image));
             bytes.extend(hash.to_le_bytes());
         }

@@ -23,6 +23,7 @@ impl LogHistory {
     /// Takes the last ones of a log's epochs, which ascend. A read needs all since the state's last write.
     #[must_use]
     pub fn of(epochs: &[(LeaderEpoch, Offset)]) -> Self {
+        debug_assert!(epochs.is_sorted(), "the epochs ascend");
         Self(epochs[epochs.len().saturating_sub(MAX_EPOCHS)..].to_vec())
     }
 

@@ -27,6 +27,10 @@ impl Assignor {
         members: &[Subscriber<'_>],
         partitions: &BTreeMap<TopicId, i32>,
     ) -> Vec<BTreeSet<TopicPartitionId>> {
+        debug_assert!(
+            members.iter().all(|member| member.topics.is_sorted_by(|a, b| a < b)),
+            "the topics of a member are sorted and distinct"
+        );
         match self {
             Self::Uniform => uniform::assign(members, partitions),
             Self::Range => assign_ranges(members, partitions),

@@ -42,6 +42,7 @@ impl Group {
     /// Removes members of a consumer group; `ids` are sorted. If only classic members stay, the group becomes
     /// a classic group.
     pub(crate) fn remove_consumers(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>], reason: &str) {
+        debug_assert!(ids.is_sorted(), "the ids are sorted for the binary search");
         let Members::Consumer(group) = &mut self.members else { return };
         let stayer = group.profiles.iter().find(|(id, _)| ids.binary_search(id).is_err());
         let classic = stayer.and_then(|(_, profile)| profile.details.classic.as_ref());

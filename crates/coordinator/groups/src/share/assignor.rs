@@ -76,6 +76,7 @@ fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartit
 
 /// Spreads a pool of sorted `tps` over members with these `previous` targets. Returns indexes of partitions.
 fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>> {
+    debug_assert!(tps.is_sorted(), "the partitions are sorted for the binary search");
     let mut taken: Vec<Vec<usize>> = vec![Vec::new(); previous.len()];
     let (Some(first), Some(last), false) = (tps.first(), tps.last(), previous.is_empty()) else {
         return taken;
@@ -126,6 +127,7 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
             taken[member].push(index);
         }
     }
+    debug_assert!(taken.iter().all(|own| (quota..=quota + 1).contains(&own.len())), "the loads are even");
     taken
 }
 

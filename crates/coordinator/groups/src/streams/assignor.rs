@@ -54,6 +54,7 @@ pub(crate) fn assign(
     settings: &AssignorSettings,
     offsets: &BTreeMap<Arc<str>, TaskOffsets>,
 ) -> Vec<BTreeSet<Task>> {
+    debug_assert!(members.is_sorted_by_key(|member| &member.id), "the members are sorted by id");
     if members.is_empty() {
         return Vec::new();
     }
@@ -104,6 +105,7 @@ fn add_hints(
     members: &[MemberView<Streams>],
     offsets: &BTreeMap<Arc<str>, TaskOffsets>,
 ) {
+    debug_assert!(tasks.is_sorted_by_key(|task| (task.subtopology, task.partition)), "the tasks are sorted");
     for (member, view) in members.iter().enumerate() {
         let reported = offsets.get(&view.id).map(|it| &*it.offsets);
         let mut add = |source: Source, subtopology: &Arc<str>, partition: i32| {

@@ -136,6 +136,7 @@ fn tp(topic: uuid::Uuid, partition: i32) -> TopicPartitionId {
 /// Returns sorted partitions with their epochs, by topic.
 fn by_topic<'a>(tps: impl Iterator<Item = (&'a TopicPartitionId, &'a i32)>) -> Vec<TopicPartitions> {
     let tps: Vec<_> = tps.collect();
+    debug_assert!(tps.is_sorted(), "the partitions of a topic are neighbors");
     let of_topic = |tps: &[(&TopicPartitionId, &i32)]| {
         TopicPartitions::default()
             .with_topic_id(tps[0].0.topic.0)

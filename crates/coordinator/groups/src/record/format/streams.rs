@@ -174,6 +174,7 @@ fn decode_member(value: &StreamsGroupMemberMetadataValue) -> Profile<Streams> {
 /// Returns the sorted tasks of one role, by subtopology. Only active tasks have epochs.
 fn of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> Vec<TaskIds> {
     let tasks: Vec<_> = tasks.filter(|(task, _)| task.role == role).collect();
+    debug_assert!(tasks.is_sorted(), "the tasks of a subtopology are neighbors");
     let of_subtopology = |tasks: &[(&Task, &i32)]| {
         TaskIds::default()
             .with_subtopology_id(wire(&tasks[0].0.subtopology))

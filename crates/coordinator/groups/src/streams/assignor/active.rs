@@ -20,6 +20,7 @@ impl Quota {
         let members = loads.all();
         let total = tasks + members.iter().map(|load| load.tasks).sum::<usize>();
         let base = total / members.len();
+        debug_assert!(members.iter().all(|load| load.tasks <= base + 1), "no load exceeds the quota");
         Self { base, extras: total % members.len() - members.iter().filter(|load| load.tasks > base).count() }
     }
 
