@@ -98,6 +98,10 @@ impl Acquisition {
     }
 
     fn add(&mut self, offsets: Range<Offset>, delivery_count: i16) {
+        debug_assert!(
+            self.acquired.last().is_none_or(|last| last.offsets.end <= offsets.start),
+            "records are acquired in order"
+        );
         self.remaining -= length(&offsets);
         let most = if let AcquireMode::Batches { range_size } = self.mode { range_size } else { i64::MAX };
         match self.acquired.last_mut() {
