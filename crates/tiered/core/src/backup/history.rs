@@ -17,6 +17,7 @@ pub(super) fn has_history(part: Part) -> bool {
 
 /// Returns the objects to delete. `names` are those of one part, in ascending order. The oldest one stays.
 pub(super) fn thinned_out(names: &[Name]) -> Vec<Name> {
+    debug_assert!(names.is_sorted(), "the names ascend");
     let Some(newest) = names.last() else { return Vec::new() };
     let is_spare = |index: &usize| {
         let name = names[*index];

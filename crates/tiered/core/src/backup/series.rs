@@ -51,6 +51,8 @@ impl Series {
 
     /// Links the sorted chunks of one series. A later leader wins over a longer log, as in an election.
     fn link(all: &[Stored], is_kept: bool) -> Self {
+        debug_assert!(all.is_sorted_by_key(|stored| stored.chunk), "the chunks are sorted");
+        debug_assert!(all.iter().all(|it| it.chunk.series == all[0].chunk.series), "there is one series");
         let mut reached: HashMap<(u32, Offset), Stored> = HashMap::new();
         let before = |chunk: &Chunk| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
         let mut has_gap = false;

@@ -60,6 +60,7 @@ impl Entries {
         let (number, position) = self.seek(|other| other.key() < entry.key());
         let block = &mut self.blocks[number];
         block.insert(position, entry);
+        debug_assert!(block.is_sorted_by_key(Entry::key), "the entries stay sorted");
         if block.len() > BLOCK {
             let later = block.split_off(BLOCK / 2);
             block.shrink_to_fit();

@@ -57,6 +57,7 @@ impl Chunks {
         digests: Option<&[u32]>,
         chunk_bytes: u64,
     ) -> Self {
+        debug_assert!(digests.is_none_or(|all| all.len() == entries.len() + 1), "each cut has a digest");
         let step = chunk_bytes.max(1);
         let digest = |at: usize| digests.map_or(0, |all| all[at]);
         let Range { start: mut lowest, end } = segment.offsets;
