@@ -64,6 +64,7 @@ pub(crate) fn plan_lost(cluster: &Cluster, goals: &Goals) -> Plan {
 /// Makes a plan, and counts its moves that give up racks. Plans again if the goals forbid those.
 fn mind_racks(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan) -> Plan {
     let mut plan = make(&Withheld::new());
+    debug_assert!(plan.moves.is_sorted_by_key(|one| one.reason), "the moves are sorted by reason");
     if !goals.keeps_racks {
         plan.fewer_racks = FewerRacks::of(cluster, &plan.moves);
         return plan;
