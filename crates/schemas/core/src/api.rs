@@ -155,7 +155,7 @@ impl<'a> Call<'a> {
     }
 
     fn append(&self, records: Vec<Record>, response: Option<Response>, audit: String) -> Answer<Append> {
-        debug_assert!(!records.is_empty());
+        debug_assert!(!records.is_empty(), "a change has at least one record");
         if batch_bytes(&records) > MAX_APPEND_BYTES {
             return Err(Code::TooLarge.says(&format!(
                 "This change needs more than {MAX_APPEND_BYTES} bytes in the topic. Make it smaller."

@@ -98,6 +98,7 @@ impl Call<'_> {
     ///
     /// The id of a soft-deleted version is still served. So its references must outlast a hard deletion.
     fn check_unreferenced(&self, deleted: &[Arc<Version>]) -> Answer<()> {
+        debug_assert!(deleted.is_sorted_by_key(|version| version.number), "the versions ascend");
         for version in deleted {
             let stays = |referrer: &&Arc<Version>| {
                 let goes_too = referrer.subject == version.subject

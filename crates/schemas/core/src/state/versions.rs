@@ -156,7 +156,7 @@ impl Versions {
 
     /// Adds a version whose id is noted, and whose number is free.
     pub(super) fn insert(&mut self, mut version: Version) {
-        debug_assert!(self.get(&version.subject, version.number).is_none());
+        debug_assert!(self.get(&version.subject, version.number).is_none(), "the number is free");
         let shared = self.contents.entry((version.content.guid, version.content.clone()));
         version.content = shared.key().1.clone();
         if count_up(shared) {
