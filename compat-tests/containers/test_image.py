@@ -79,12 +79,13 @@ def test_idle_broker_needs_little_memory(container, figure):
         pytest.skip("not applicable: QEMU itself needs more memory than the broker")
     made = container().serving()
 
-    def megabytes() -> float:
-        return int(re.search(r"^Rss: +(\d+) kB", made.run("cat", "/proc/1/smaps_rollup"), re.M)[1]) / 1024
+    def megabytes(field: str) -> float:
+        return int(re.search(rf"^{field}: +(\d+) kB", made.run("cat", "/proc/1/smaps_rollup"), re.M)[1]) / 1024
 
-    # The broker frees the memory that only the start needed.
-    until("an idle broker with less than 25 MB", lambda: megabytes() < 25)
-    figure(f"memory of the idle broker with its HTTP port: {megabytes():.0f} MB")
+    # Most of the RSS is the program's code, which the kernel can evict. Only anonymous memory has to stay in RAM.
+    until("an idle broker with less than 14 MB of anonymous memory", lambda: megabytes("Anonymous") < 14)
+    anonymous, resident = megabytes("Anonymous"), megabytes("Rss")
+    figure(f"memory of the idle broker with its HTTP port: {resident:.0f} MB RSS, {anonymous:.0f} MB anonymous")
     assert "200 OK" in made.run(
         "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; head -1 <&3"
     )

@@ -22,7 +22,6 @@ mod memory_limit;
 mod metadata_view;
 mod node;
 pub mod open_files;
-mod program_pages;
 mod quorum;
 mod random;
 pub mod remote_tool;

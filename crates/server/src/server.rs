@@ -40,7 +40,7 @@ use crate::{
     memory::BudgetMetrics,
     metadata_view::MetadataView,
     node::NodeParts,
-    program_pages, quorum, schema_registry,
+    quorum, schema_registry,
     security::Security,
     settings, signing_keys,
 };
@@ -225,7 +225,6 @@ impl Server {
             // Test containers for Kafka with ZooKeeper wait for this line.
             info!("[KafkaServer id={id}] started");
         }
-        spawn_job(program_pages::free_later());
         tokio::select! {
             biased;
             () = stop => {}
