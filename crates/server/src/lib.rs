@@ -1,7 +1,7 @@
 //! Puts the node together: command line, logging, start and stop.
 //!
 //! - [`cli`], [`data_check`], [`storage_tool`], [`logging`]: input and output for people;
-//! - [`memory`], [`open_files`], [`scheduling`]: the operating system's limits and scheduling;
+//! - [`memory`], [`open_files`]: the operating system's limits;
 //! - [`Server`]: starts, serves and stops a node.
 
 mod allocator;
@@ -26,7 +26,6 @@ mod quorum;
 mod random;
 pub mod remote_tool;
 mod replication;
-pub mod scheduling;
 mod schema_registry;
 mod security;
 mod server;

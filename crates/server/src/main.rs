@@ -7,7 +7,7 @@ use ottla_report::Build;
 use ottla_server::{
     Server,
     cli::{self, Command, Storage},
-    data_check, logging, memory, open_files, remote_tool, scheduling, storage_tool,
+    data_check, logging, memory, open_files, remote_tool, storage_tool,
 };
 use ottla_tools::{TOOLS, Tool, print};
 use ottla_types::{Clock, SystemClock};
@@ -136,7 +136,6 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
             info!("Formatting metadata directory {dir}");
         }
         runtime.enable_all().thread_name("ottla-worker");
-        scheduling::by_load(&mut runtime, &clock);
         let runtime = ottla_net::blocking::runtime(&mut runtime, memory::max_threads(&config.memory))?;
         let result = runtime.block_on(async {
             let stop = cli::stop()?;

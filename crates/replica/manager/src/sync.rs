@@ -208,7 +208,7 @@ impl SyncState {
 
     /// Wakes or starts one more thread if logs wait for it. That thread does the same.
     ///
-    /// Only sync threads call this. A thread that a worker starts inherits its scheduling policy (ADR 0016).
+    /// Only sync threads call this, so that a worker never spends its time on starting a thread.
     fn call_for_help(self: &Arc<Self>, queue: &mut Queue) {
         if queue.due.is_empty() || queue.stopped || queue.busy() >= self.allowed_threads(queue) {
             return;
