@@ -3,7 +3,6 @@
 use std::{path::Path, sync::Arc};
 
 use crate::{
-    WriteMode,
     authorizer::AuthorizerConfig,
     balance::BalanceConfig,
     cleaner::CleanerConfig,
@@ -200,15 +199,6 @@ impl FromValue for AcksAllFsync {
     }
 }
 
-impl FromValue for WriteMode {
-    fn from_value(value: Option<Value>) -> Self {
-        match Option::from_value(value).as_deref() {
-            Some("dontcache") => Self::DontCache,
-            _ => Self::Buffered,
-        }
-    }
-}
-
 fields! {
     /// Log dirs and their maintenance.
     Dirs(from: Reader<'_>) {
@@ -227,7 +217,6 @@ fields! {
         log_initial_task_delay_ms: i64 = "log.initial.task.delay.ms";
         log_retention_check_interval_ms: i64 = "log.retention.check.interval.ms";
         acks_all_fsync: AcksAllFsync = "ottla.acks.all.fsync";
-        write_mode: WriteMode = "ottla.log.write.mode";
         hang_timeout_ms: i64 = "ottla.log.dir.hang.timeout.ms";
         /// Bytes per second for each log dir. 0 turns the scrub off.
         scrub_rate: i64 = "ottla.log.scrub.bytes.per.second";

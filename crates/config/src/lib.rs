@@ -102,7 +102,7 @@ pub use mechanism::SaslMechanism;
 pub use memory::{
     Creator, Growth, Holding, MemoryBudget, MemoryLimit, MemoryOrigin, MemoryPart, StateKind, StateMemory,
 };
-pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig, WriteMode};
+pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;

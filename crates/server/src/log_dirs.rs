@@ -83,7 +83,6 @@ pub(crate) fn absolute(path: &str) -> PathBuf {
 
 fn options(config: &BrokerConfig) -> DirOptions {
     DirOptions {
-        write_mode: config.dirs.write_mode,
         verify_interval: millis(config.dirs.verify_interval_ms),
         tail_bytes: usize::try_from(config.dirs.tail_cache_bytes).unwrap_or(0),
         recovery_threads: config.dirs.recovery_threads.unwrap_or(0),

@@ -13,7 +13,6 @@ mod mirror_state;
 mod shared_sort;
 mod tls;
 mod warning_limit;
-mod write_mode;
 
 pub use backoff::Backoff;
 pub use clock::{Clock, Millis, SystemClock, millis};
@@ -31,7 +30,6 @@ pub use mirror_state::{FinishedSwitch, MirrorState};
 pub use shared_sort::{CollectTree, SharedSort};
 pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use warning_limit::{WarnEachMinute, WarnOnce, WarningLimit};
-pub use write_mode::WriteMode;
 
 /// Node id of a broker or controller (`node.id`).
 pub type NodeId = i32;

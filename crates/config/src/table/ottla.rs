@@ -52,8 +52,6 @@ keys! { OTTLA: Broker;
         "Shortest time from the begin of one pass of the scrub to the begin of the next."
     done "ottla.log.verify.interval.ms": Long = "30000", AtLeast(0), Low, ReadOnly;
         "Reads verify stored bytes, unless this process wrote or verified them within this time; 0 verifies each read from a file."
-    done "ottla.log.write.mode": String = "auto", OneOf(&["auto", "buffered", "dontcache"]), Medium, ReadOnly;
-        "Write mode of segments: auto and buffered keep written pages in the page cache; dontcache drops them, so that late consumers read from the disk."
     done "ottla.memory.bytes": Long = "-1", BetweenOr(67_108_864, i64::MAX, -1), High, ReadOnly;
         "Memory budget of the process, from which the limits of requests, caches and state follow; -1 for the limit of the cgroup, or else the machine's memory."
     done "ottla.metrics.groups.max.bytes": Long = "8388608", AtLeast(0), Low, ReadOnly;

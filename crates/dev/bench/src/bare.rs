@@ -12,40 +12,33 @@ use std::{
 
 use anyhow::Result;
 use hdrhistogram::Histogram;
-use rustix::{
-    fs::OFlags,
-    io::{ReadWriteFlags, pwritev2},
-};
+use rustix::fs::OFlags;
 
 use crate::limits::thread_cpu;
 
 const FRAME: usize = 1 << 20;
 const TOTAL: usize = 1 << 30;
 const PAGE: usize = 4096;
-/// `RWF_DONTCACHE`, Linux 6.14.
-const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
 /// How the frames are written.
 #[derive(Clone, Copy)]
 pub enum Way {
     Buffered,
-    DontCache,
     /// O_DIRECT from the receive buffer. No broker can do this, because record batches are not aligned.
     Direct,
     /// Buffered writes to existing blocks of a file. A log only has new blocks.
     Over,
-    /// As `DontCache`, with an fdatasync after each frame. This is the cost of acks=all with one frame at a
+    /// As `Buffered`, with an fdatasync after each frame. This is the cost of acks=all with one frame at a
     /// time.
     Synced,
 }
 
 impl Way {
-    pub const ALL: [(&str, Self); 5] = [
+    pub const ALL: [(&str, Self); 4] = [
         ("buffered", Self::Buffered),
-        ("RWF_DONTCACHE", Self::DontCache),
         ("O_DIRECT without a copy", Self::Direct),
         ("buffered over written blocks", Self::Over),
-        ("RWF_DONTCACHE, fdatasync", Self::Synced),
+        ("buffered, fdatasync", Self::Synced),
     ];
 
     fn open(self, path: &Path) -> Result<File> {
@@ -65,15 +58,11 @@ impl Way {
     }
 
     fn write(self, file: &File, frame: &[u8], at: u64) -> Result<()> {
-        if matches!(self, Self::DontCache | Self::Synced) {
-            let written = pwritev2(file, &[std::io::IoSlice::new(frame)], at, DONTCACHE)?;
-            anyhow::ensure!(written == frame.len(), "a short write");
-            if matches!(self, Self::Synced) {
-                file.sync_data()?;
-            }
-            return Ok(());
+        file.write_all_at(frame, at)?;
+        if matches!(self, Self::Synced) {
+            file.sync_data()?;
         }
-        Ok(file.write_all_at(frame, at)?)
+        Ok(())
     }
 }
 

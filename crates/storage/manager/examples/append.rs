@@ -1,4 +1,4 @@
-//! Measures the costs of appends by write mode and size, and of syncs with and without preallocation.
+//! Measures the costs of appends by size, and of syncs with and without preallocation.
 //!
 //! `cargo run --release -p ottla-storage --example append -- [directory [gigabytes [pause]]]`
 //!
@@ -9,7 +9,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, Stamped};
-use ottla_storage::{DirOptions, Log, LogConfig, LogDir, MetaProperties, WriteMode};
+use ottla_storage::{DirOptions, Log, LogConfig, LogDir, MetaProperties};
 use ottla_types::{Clock, SystemClock, TopicId, TopicPartition};
 
 /// Returns the CPU seconds that this process has used, and those of the whole machine.
@@ -40,12 +40,11 @@ fn batch_of(size: usize) -> Batch {
     }
 }
 
-fn open(path: &Path, mode: WriteMode, clock: &Arc<SystemClock>, config: LogConfig) -> (LogDir, Log) {
+fn open(path: &Path, clock: &Arc<SystemClock>, config: LogConfig) -> (LogDir, Log) {
     let _ = std::fs::remove_dir_all(path);
     let meta = MetaProperties { cluster_id: "measure".into(), node_id: 1, directory_id: None };
     meta.format(path).expect("formats");
-    let options = DirOptions { write_mode: mode, ..DirOptions::default() };
-    let dir = LogDir::open(path, options, Arc::clone(clock) as Arc<dyn Clock>).expect("opens");
+    let dir = LogDir::open(path, DirOptions::default(), Arc::clone(clock) as Arc<dyn Clock>).expect("opens");
     let partition = TopicPartition::new("append", 0);
     let log = dir.create_log(&partition, TopicId::METADATA, Arc::new(config)).expect("creates");
     (dir, log)
@@ -55,9 +54,9 @@ fn stamp(batch: &Batch, log: &Log) -> Stamped {
     batch.stamp(log.log_end(), 0)
 }
 
-fn throughput(path: &Path, mode: WriteMode, size: usize, gigabytes: f64, clock: &Arc<SystemClock>) {
+fn throughput(path: &Path, size: usize, gigabytes: f64, clock: &Arc<SystemClock>) {
     let batch = batch_of(size);
-    let (dir, mut log) = open(path, mode, clock, LogConfig::default());
+    let (dir, mut log) = open(path, clock, LogConfig::default());
     // Uses several payloads in turn, like the buffers of several connections.
     let payloads: Vec<Bytes> =
         (0..(4 << 20) / size.max(1)).map(|_| Bytes::copy_from_slice(&batch.bytes)).collect();
@@ -77,8 +76,7 @@ fn throughput(path: &Path, mode: WriteMode, size: usize, gigabytes: f64, clock: 
     let bytes = (rounds * batch.bytes.len()) as f64;
     times.sort_unstable();
     println!(
-        "{:<10} {:>8} {:>9.0} {:>10.3} {:>10.3} {:>9.1} {:>9.1}",
-        format!("{mode:?}"),
+        "{:>19} {:>9.0} {:>10.3} {:>10.3} {:>9.1} {:>9.1}",
         batch.bytes.len(),
         bytes / took / 1e6,
         (after.0 - own) / bytes * 1e9,
@@ -93,7 +91,7 @@ fn throughput(path: &Path, mode: WriteMode, size: usize, gigabytes: f64, clock: 
 fn syncs(path: &Path, preallocate: bool, size: usize, clock: &Arc<SystemClock>) {
     let batch = batch_of(size);
     let config = LogConfig { preallocate, segment_bytes: 256 << 20, ..LogConfig::default() };
-    let (dir, mut log) = open(path, WriteMode::Buffered, clock, config);
+    let (dir, mut log) = open(path, clock, config);
     let mut times = Vec::new();
     for round in 0..4200 {
         log.append(&[stamp(&batch, &log)]).expect("appends");
@@ -128,10 +126,8 @@ fn main() {
     for round in 0..2 {
         for size in [1 << 10, 16 << 10, 64 << 10, 1 << 20] {
             let gigabytes = if size < 4096 { gigabytes / 8.0 } else { gigabytes };
-            for mode in [WriteMode::Buffered, WriteMode::DontCache] {
-                std::thread::sleep(pause);
-                throughput(path, mode, size, gigabytes, &clock);
-            }
+            std::thread::sleep(pause);
+            throughput(path, size, gigabytes, &clock);
         }
         println!("-- round {} done", round + 1);
     }

@@ -1,6 +1,6 @@
 //! Appends batches: rolls the segment, writes the batches, and makes them visible to readers.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use ottla_records::Stamped;
 use ottla_types::Offset;
@@ -204,7 +204,7 @@ impl Log {
         let began = shared.clock.monotonic();
         // Reads need not verify the bytes from `position` on.
         drop(self.reader.recent(&handle, position, began));
-        if let Err(source) = write_batches(&file, position, batches, &shared.dont_cache) {
+        if let Err(source) = write_batches(&file, position, batches) {
             // Remove the partial write. A later and shorter append would otherwise leave bytes of it behind
             // the log end.
             if file.set_len(position).is_err() {
@@ -213,11 +213,7 @@ impl Log {
             return Err(Fault::io("append to", self.reader.segment_path(handle.base))(source));
         }
         shared.background.appended(shared.clock.monotonic().saturating_sub(began));
-        if shared.dont_cache.load(Ordering::Relaxed) {
-            self.cached.appended(&file, position + bytes as u64, bytes);
-        } else {
-            shared.write_behind.appended(&handle, bytes);
-        }
+        shared.write_behind.appended(&handle, bytes);
         if batches[0].header.max_timestamp == NONE {
             self.reader.correct_file_time(handle.base);
         }

@@ -6,7 +6,7 @@
 
 use std::{
     fs::File,
-    io::{self, IoSlice},
+    io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
@@ -17,12 +17,7 @@ use rustix::{
     io::Errno,
 };
 
-use crate::{
-    fault::Fault,
-    reader::SharedDir,
-    transfers::Transfers,
-    write::{PAGE, write_slices},
-};
+use crate::{fault::Fault, reader::SharedDir, transfers::Transfers, write::PAGE};
 
 /// Maximum number of bytes per write. Cloud disks count up to this size as one operation.
 const STEP: usize = 256 << 10;
@@ -140,9 +135,7 @@ impl BlockWriter {
                 }
             }
         }
-        let slices = &mut [IoSlice::new(&self.buffer[step])];
-        write_slices(&self.file, self.written, slices, &self.shared.dont_cache)
-            .map_err(Fault::io("write", &self.path))?;
+        self.file.write_all_at(&self.buffer[step], self.written).map_err(Fault::io("write", &self.path))?;
         #[cfg(test)]
         crate::power_cuts::before_sync(&self.file, false);
         // One large sync at the end would delay the syncs of Produce requests.

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_metrics::Timings;
-use ottla_types::WriteMode;
 
 use crate::ReadAhead;
 
@@ -43,8 +42,6 @@ impl Default for LogConfig {
 /// Options for opening a log dir.
 #[derive(Clone, Debug)]
 pub struct DirOptions {
-    /// How appends reach the kernel.
-    pub write_mode: WriteMode,
     /// Memory for recently appended batches, in bytes, shared by all logs of the dir. 0 turns the cache off.
     pub tail_bytes: usize,
     /// The budget for reads of backlogs, which all dirs of a process share.
@@ -64,7 +61,6 @@ pub struct DirOptions {
 impl Default for DirOptions {
     fn default() -> Self {
         Self {
-            write_mode: WriteMode::Buffered,
             tail_bytes: 32 << 20,
             read_ahead: ReadAhead::new(512 << 20),
             max_open_files: 900,

@@ -69,7 +69,6 @@ impl LogDir {
         format::record(&path);
         let losses = loss::read_all(&store)?;
         let texts = shared::read_texts(&path)?;
-        let dont_cache = options.write_mode == ottla_types::WriteMode::DontCache;
         let shared = SharedDir {
             cleaned_file: Mutex::new(CleanedFile {
                 names: texts.cleaned.keys().cloned().collect(),
@@ -87,7 +86,6 @@ impl LogDir {
             tail: TailCache::new(options.tail_bytes),
             read_ahead: options.read_ahead,
             write_behind: WriteBehind::default(),
-            dont_cache: AtomicBool::new(dont_cache),
             reads_once: AtomicBool::new(true),
             direct: AtomicBool::new(true),
             dirty: Mutex::default(),

@@ -102,7 +102,6 @@ pub use load::{Collect, LoadReport, Loader, PartitionLoader};
 pub use log::Log;
 pub use loss::MissingLog;
 pub use meta::MetaProperties;
-pub use ottla_types::WriteMode;
 pub use parallel::{MAX_DISK_THREADS, in_parallel};
 pub use pin::Pin;
 pub use read::{Part, Slice};

@@ -17,7 +17,6 @@ use crate::{
     reader::{LogReader, SharedDir},
     state::State,
     text,
-    write::Cached,
 };
 
 /// A log that is open for writing. Each partition has one. Use [`Log::close`] for a clean shutdown. Dropping
@@ -26,7 +25,6 @@ use crate::{
 pub struct Log {
     pub(crate) reader: Arc<LogReader>,
     pub(crate) config: Arc<LogConfig>,
-    pub(crate) cached: Cached,
     pub(crate) loss: Option<Box<Loss>>,
 }
 
@@ -42,7 +40,7 @@ impl Log {
         let reader = Arc::new(LogReader::new(shared, partition, topic_id, RwLock::new(state), future));
         shared.register(&reader);
         shared.log_names.changed();
-        Self { reader, config, cached: Cached::default(), loss: None }
+        Self { reader, config, loss: None }
     }
 
     /// The partition.

@@ -2,12 +2,18 @@
 
 use std::{
     fs::File,
+    io::{self, IoSliceMut},
     ops::ControlFlow,
-    sync::{Arc, atomic::Ordering},
+    os::unix::fs::FileExt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use ottla_records::BatchHeader;
 use ottla_types::Offset;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::{
     block::{digest, is_sound},
@@ -15,16 +21,17 @@ use crate::{
     files::Handle,
     index::Index,
     reader::LogReader,
-    scan::{NOT_FOLLOWED, Scanner},
+    scan::{self, NOT_FOLLOWED, Scanner},
     state::{Segment, State},
     transfers::Transfers,
-    write::{forget_cached, read_once},
 };
 
 /// Size in bytes from which a batch's length is checked before the batch is read. Only few batches are so
 /// large. The check leaves a page in the page cache, and the kernel would then read the file in many small
 /// parts.
 const LARGE: usize = 8 << 20;
+/// `RWF_DONTCACHE`, since Linux 6.14.
+const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
 /// A segment that gets no more batches.
 #[derive(Clone, Debug)]
@@ -137,7 +144,6 @@ impl SealedSegment {
         mut each: impl FnMut(Piece<'_>) -> Result<ControlFlow<()>, T::End>,
     ) -> Result<bool, T::End> {
         let file = self.reader.open_segment(&self.handle)?;
-        forget_cached(&file, &self.reader.shared.dont_cache);
         // The buffer has `filled` bytes from `position` on.
         let mut position = 0;
         let mut filled = 0;
@@ -270,4 +276,23 @@ impl<'a> Piece<'a> {
         self.segment
             .damage(self.position + at as u64, "a batch has invalid records: check the disk for errors")
     }
+}
+
+/// Reads from `position` until `out` is full or the file ends, and returns the number of bytes.
+///
+/// The read uses `RWF_DONTCACHE`, so that it neither adds pages to the page cache nor evicts any. If the
+/// kernel, an emulator or the file system refuses the flag, `is_supported` is cleared and plain reads follow.
+fn read_once(file: &File, out: &mut [u8], position: u64, is_supported: &AtomicBool) -> io::Result<usize> {
+    scan::fill(out, position, |out, at| {
+        if is_supported.load(Ordering::Relaxed) {
+            match preadv2(file, &mut [IoSliceMut::new(out)], at, DONTCACHE) {
+                Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => {
+                    tracing::info!("RWF_DONTCACHE is not supported: segments stay in the page cache");
+                    is_supported.store(false, Ordering::Relaxed);
+                }
+                read => return Ok(read?),
+            }
+        }
+        file.read_at(out, at)
+    })
 }

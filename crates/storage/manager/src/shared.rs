@@ -57,9 +57,8 @@ pub(crate) struct DirState<L> {
     pub(crate) read_ahead: Arc<ReadAhead>,
     pub(crate) background: Background,
     pub(crate) write_behind: WriteBehind,
-    /// True while appends use `RWF_DONTCACHE`. Set to false if the kernel does not support the flag.
-    pub(crate) dont_cache: AtomicBool,
-    /// The same for reads of whole segments, which use the flag in each write mode.
+    /// True while reads of whole segments use `RWF_DONTCACHE`. Set to false if the kernel does not support
+    /// the flag.
     pub(crate) reads_once: AtomicBool,
     /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the
     /// flag.

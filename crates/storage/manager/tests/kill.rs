@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_records::Stamped;
-use ottla_storage::{Collect, DirOptions, LogConfig, LogDir, WriteMode};
+use ottla_storage::{Collect, DirOptions, LogConfig, LogDir};
 use ottla_types::{Offset, SystemClock};
 use support::{TestDir, partition, read_all, simple, topic_id};
 
@@ -30,7 +30,7 @@ fn nth(offset: Offset) -> Stamped {
 #[test]
 fn child_appends() {
     let Some(path) = std::env::var_os(CHILD) else { return };
-    let options = DirOptions { write_mode: WriteMode::DontCache, ..DirOptions::default() };
+    let options = DirOptions::default();
     let dir = LogDir::open(Path::new(&path), options, Arc::new(SystemClock::new())).expect("opens");
     let collect = Collect::new(config());
     dir.load(&collect).expect("loads");

@@ -5,7 +5,7 @@ mod lost_files;
 use std::sync::Arc;
 
 use ottla_records::{Codec, Producer, Stamped};
-use ottla_storage::{DirOptions, Log, LogConfig, LogDir, ReadError, WriteMode};
+use ottla_storage::{DirOptions, Log, LogConfig, LogDir, ReadError};
 use ottla_types::Offset;
 use proptest::prelude::*;
 
@@ -184,14 +184,8 @@ fn config() -> LogConfig {
     LogConfig { segment_bytes: 40_000, index_interval_bytes: 1024, ..LogConfig::default() }
 }
 
-fn options(tail: usize, mode: WriteMode) -> DirOptions {
-    DirOptions {
-        tail_bytes: tail,
-        write_mode: mode,
-        max_open_files: 2,
-        recovery_threads: 1,
-        ..DirOptions::default()
-    }
+fn options(tail: usize) -> DirOptions {
+    DirOptions { tail_bytes: tail, max_open_files: 2, recovery_threads: 1, ..DirOptions::default() }
 }
 
 struct Run {
@@ -441,13 +435,11 @@ proptest! {
     fn matches_a_list_of_batches(
         steps in prop::collection::vec(step(), 1..40),
         tail in prop_oneof![Just(0usize), Just(20_000), Just(1 << 20)],
-        dont_cache in any::<bool>(),
     ) {
-        let mode = if dont_cache { WriteMode::DontCache } else { WriteMode::Buffered };
         let files = TestDir::new();
-        let dir = files.open(options(tail, mode));
+        let dir = files.open(options(tail));
         let log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
-        let options = options(tail, mode);
+        let options = options(tail);
         let mut run = Run { files, options, open: Some((dir, log)), model: Model::default(), old_store: None };
         for step in &steps {
             run.step(step);

@@ -14,7 +14,6 @@ use std::{
 use ottla_records::{Codec, Producer, Stamped};
 use ottla_storage::{
     DirOptions, Fault, Log, LogConfig, LogDir, LogReader, Part, SealedSegment, SegmentRewrite, Transfers,
-    WriteMode,
 };
 use ottla_types::Offset;
 
@@ -179,35 +178,33 @@ fn serves_readers_while_segments_are_replaced() {
 
 /// Large segments are written in several steps, past the page cache.
 #[test]
-fn copies_large_segments_in_every_mode() {
-    for write_mode in [WriteMode::Buffered, WriteMode::DontCache] {
-        let files = TestDir::new();
-        let dir = files.open(DirOptions { tail_bytes: 0, write_mode, ..options() });
-        let config = LogConfig { segment_bytes: 5_000_000, ..LogConfig::default() };
-        let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config.clone())).expect("creates");
-        let sizes = [10, 300_000, 4_000, 1_700_000, 1, 524_288, 70_000].into_iter().cycle();
-        let batches: Vec<Stamped> = (0..60).zip(sizes).map(|(offset, size)| simple(offset, size)).collect();
-        log.append(&batches).expect("appends");
-        let old = log.reader().sealed_segments(Offset::MAX);
-        assert!(old.len() > 3);
-        let end = old[old.len() - 1].end();
-        for segment in &old {
-            let stays = |offset| offset % 4 != 2 || offset + 1 == end;
-            assert!(
-                rewritten(std::slice::from_ref(segment), stays).replace(&Steps::default()).expect("replaces")
-            );
-        }
-        let stays = |offset: Offset| offset >= end || offset % 4 != 2 || offset + 1 == end;
-        let expected: Vec<u8> = batches
-            .iter()
-            .filter(|batch| stays(batch.header.base_offset))
-            .flat_map(|batch| batch.to_bytes().to_vec())
-            .collect();
-        assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
-        drop((log, dir, old));
-        let (_dir, log, _) = files.reopen(options(), &config);
-        assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
+fn copies_large_segments_in_several_steps() {
+    let files = TestDir::new();
+    let dir = files.open(DirOptions { tail_bytes: 0, ..options() });
+    let config = LogConfig { segment_bytes: 5_000_000, ..LogConfig::default() };
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config.clone())).expect("creates");
+    let sizes = [10, 300_000, 4_000, 1_700_000, 1, 524_288, 70_000].into_iter().cycle();
+    let batches: Vec<Stamped> = (0..60).zip(sizes).map(|(offset, size)| simple(offset, size)).collect();
+    log.append(&batches).expect("appends");
+    let old = log.reader().sealed_segments(Offset::MAX);
+    assert!(old.len() > 3);
+    let end = old[old.len() - 1].end();
+    for segment in &old {
+        let stays = |offset| offset % 4 != 2 || offset + 1 == end;
+        assert!(
+            rewritten(std::slice::from_ref(segment), stays).replace(&Steps::default()).expect("replaces")
+        );
     }
+    let stays = |offset: Offset| offset >= end || offset % 4 != 2 || offset + 1 == end;
+    let expected: Vec<u8> = batches
+        .iter()
+        .filter(|batch| stays(batch.header.base_offset))
+        .flat_map(|batch| batch.to_bytes().to_vec())
+        .collect();
+    assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
+    drop((log, dir, old));
+    let (_dir, log, _) = files.reopen(options(), &config);
+    assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
 }
 
 /// The new file has the name of an old one. With one open file, readers often open files again.
