@@ -1,6 +1,11 @@
 //! The typed configuration of the authorizer.
 
-use crate::{fields::fields, reader::Reader, refused::foreign_class, rule::Rule, value::java_trim};
+use crate::{
+    fields::fields,
+    reader::Reader,
+    rule::{Rule, foreign_class},
+    value::java_trim,
+};
 
 /// Kafka's own authorizer, the only one that this program has.
 pub(crate) const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

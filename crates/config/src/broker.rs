@@ -13,13 +13,14 @@ use crate::{
     groups::{GroupLimits, ShareGroupLimits},
     listeners::{Listeners, parse_server},
     memory::{self, MemoryBudget},
+    overrides::Overrides,
     placeholders::dynamic::Secrets,
     reader::Reader,
     remote::RemoteConfig,
     rule::Rule,
     sasl::SaslConfig,
     schema_registry::SchemaRegistryConfig,
-    settings::{Layers, Overrides, Settings},
+    settings::{Layers, Settings},
     topic::TopicConfig,
     value::Value,
 };
@@ -203,7 +204,7 @@ fields! {
     /// Log dirs and their maintenance.
     Dirs(from: Reader<'_>) {
         /// `log.dirs`, or `log.dir` if `log.dirs` is not set. At least one directory, without duplicates.
-        log_dirs: Vec<String> = { read_log_dirs(from.layers) };
+        log_dirs: Vec<String> = { from.layers.log_dirs() };
         /// `metadata.log.dir`, or the first of `log_dirs`.
         metadata_log_dir: String = { read_metadata_log_dir(from.layers) };
         /// Log dirs that take no new replicas (KIP-1066). `*` stands for all.
@@ -441,11 +442,6 @@ fn read_bootstrap_servers(from: &mut Reader<'_>) -> Vec<(String, u16)> {
     servers
 }
 
-pub(crate) fn read_log_dirs(layers: &Layers) -> Vec<String> {
-    let key = if layers.set_text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-    layers.list(key)
-}
-
 /// Kafka's sample file sets the key to its default. So that value is no decision of the operator.
 fn read_recovery_threads(layers: &Layers) -> Option<usize> {
     const DEFAULT: usize = 2;
@@ -455,7 +451,7 @@ fn read_recovery_threads(layers: &Layers) -> Option<usize> {
 /// Returns the directory of the metadata log. `/data` and `/data/` are the same directory, and the spelling
 /// in `log.dirs` takes precedence.
 fn read_metadata_log_dir(layers: &Layers) -> String {
-    let mut dirs = read_log_dirs(layers).into_iter();
+    let mut dirs = layers.log_dirs().into_iter();
     match layers.text("metadata.log.dir").filter(|dir| !dir.is_empty()) {
         Some(named) => dirs.find(|dir| Path::new(dir) == Path::new(&named)).unwrap_or(named),
         None => dirs.next().unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Typed client metrics subscriptions (KIP-714).
 
-use crate::{key::Scope, pattern::Pattern, settings::Overrides, table, value::Value};
+use crate::{key::Scope, overrides::Overrides, pattern::Pattern, table, value::Value};
 
 /// A property of clients that `match` can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

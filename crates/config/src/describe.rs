@@ -3,7 +3,8 @@
 use crate::{
     groups::{MAX_BACKOFF, STREAMS_ASSIGNORS, assignors},
     key::{ConfigType, DefaultValue, Key, Scope},
-    settings::{Layers, Overrides},
+    overrides::Overrides,
+    settings::Layers,
     synonyms, table, topic,
     value::Value,
 };
@@ -94,7 +95,7 @@ pub fn describe_group(overrides: &Overrides, layers: &Layers) -> Vec<ConfigEntry
                 }
                 broker => layers.value(broker),
             });
-            entry(key, value.or_else(|| crate::settings::default_of(key)), own, rest)
+            entry(key, value.or_else(|| crate::value::default_of(key)), own, rest)
         })
         .collect()
 }
@@ -105,7 +106,7 @@ pub fn describe_client_metrics(overrides: &Overrides) -> Vec<ConfigEntry> {
         .map(|key| {
             let own = own_value(key, overrides, ConfigSource::ClientMetrics);
             let set = overrides.get(key.name).and_then(|text| Value::parse(key, text).ok());
-            entry(key, set.or_else(|| crate::settings::default_of(key)), own, Vec::new())
+            entry(key, set.or_else(|| crate::value::default_of(key)), own, Vec::new())
         })
         .collect()
 }
@@ -150,7 +151,7 @@ fn broker_key_of_group(name: &str) -> Option<&'static str> {
 fn broker_entry(name: &str, layers: &Layers) -> ConfigEntry {
     let key = table::find_broker(name).unwrap_or(&table::UNKNOWN);
     let set = layers.set_text(name).and_then(|text| Value::parse(key, text).ok());
-    let default = if key.name == name { crate::settings::default_of(key) } else { None };
+    let default = if key.name == name { crate::value::default_of(key) } else { None };
     let mut entry =
         entry(key, layers.derived_value(name).or(set).or(default), None, broker_synonyms(name, layers));
     name.clone_into(&mut entry.name);

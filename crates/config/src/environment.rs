@@ -14,9 +14,10 @@ use crate::{
     jvm,
     key::Scope,
     listeners::Endpoint,
+    origin::Origin,
     provider::Flat,
     remote,
-    settings::{Origin, Settings},
+    settings::Settings,
     table,
 };
 

@@ -1,12 +1,7 @@
 //! Errors of a configuration, each with its place and a remedy.
 
 use crate::{
-    key::ConfigType,
-    location::Location,
-    remote,
-    rule::Rule,
-    settings::{Origin, Settings},
-    table,
+    key::ConfigType, location::Location, origin::Origin, remote, rule::Rule, settings::Settings, table,
 };
 
 /// An error in a configuration.

@@ -42,7 +42,10 @@ mod login;
 mod lookup;
 mod mechanism;
 mod memory;
+mod memory_limit;
 pub mod mirror;
+mod origin;
+mod overrides;
 mod pattern;
 mod placeholders;
 pub mod properties;
@@ -54,7 +57,6 @@ mod remote;
 mod rule;
 mod sasl;
 mod schema_registry;
-mod schema_validation;
 mod settings;
 mod spelling;
 pub mod stored;
@@ -99,10 +101,11 @@ pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
 pub use login::{PasswordLogin, SaslLogin};
 pub use lookup::Lookup;
 pub use mechanism::SaslMechanism;
-pub use memory::{
-    Creator, Growth, Holding, MemoryBudget, MemoryLimit, MemoryOrigin, MemoryPart, StateKind, StateMemory,
-};
+pub use memory::{Creator, Growth, Holding, MemoryBudget, MemoryPart, StateKind, StateMemory};
+pub use memory_limit::{MemoryLimit, MemoryOrigin};
+pub use origin::Origin;
 pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
+pub use overrides::{BrokerResource, Overrides};
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;
@@ -111,15 +114,16 @@ pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StorePlace};
 pub use rule::Rule;
 pub use sasl::{SaslConfig, SaslListener, SaslRules};
 pub use schema_registry::SchemaRegistryConfig;
-pub use schema_validation::{FieldValidation, SchemaValidation, SubjectStrategy};
-pub use settings::{Layers, Origin, Overrides, Setting, Settings};
+pub use settings::{Layers, Setting, Settings};
 pub use spelling::closest;
 pub use synonyms::{of_broker_key, of_topic_key};
 pub use tls::client_tls_config;
-pub use topic::{ThrottledReplicas, TopicConfig, TopicTiering};
+pub use topic::{
+    FieldValidation, SchemaValidation, SubjectStrategy, ThrottledReplicas, TopicConfig, TopicTiering,
+};
 pub use unit::Unit;
 pub use validate::{
-    BrokerResource, validate_broker_overrides, validate_group_overrides, validate_topic_change,
-    validate_topic_override, validate_topic_overrides,
+    validate_broker_overrides, validate_group_overrides, validate_topic_change, validate_topic_override,
+    validate_topic_overrides,
 };
 pub use value::{Value, ValueError, java_trim};

@@ -11,64 +11,19 @@ pub use part::MemoryPart;
 pub use state::{Creator, Growth, Holding, StateKind, StateMemory};
 
 use crate::{
-    broker::read_log_dirs,
     key::Scope,
+    memory_limit::{AMPLE, KEY, MIB, MemoryLimit, MemoryOrigin},
     remote,
-    settings::{Layers, default_of},
+    settings::Layers,
     table,
-    value::Value,
+    value::{Value, default_of},
 };
 
-const KEY: &str = "ottla.memory.bytes";
 const REQUEST_MAX: &str = "socket.request.max.bytes";
-const MIB: usize = 1 << 20;
 /// Smallest budget in bytes. A node does not start with less.
 const SMALLEST: usize = 64 * MIB;
-/// Budget in bytes from which each part has its cap. It is also the budget if no limit is known.
-const AMPLE: usize = 8 << 30;
 /// Bytes that the state of clients leaves to the program, if a fifth of the budget is less.
 const RESERVE: usize = 32 * MIB;
-
-/// The source of a memory limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MemoryOrigin {
-    /// `ottla.memory.bytes`.
-    Key,
-    /// The lowest limit of the process's cgroup and its ancestors.
-    Cgroup,
-    /// The memory of the machine.
-    Machine,
-    /// No limit is known.
-    #[default]
-    Assumed,
-}
-
-/// The memory that a process may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemoryLimit {
-    /// The limit in bytes.
-    pub bytes: usize,
-    /// The source of the limit.
-    pub origin: MemoryOrigin,
-}
-
-impl Default for MemoryLimit {
-    fn default() -> Self {
-        Self { bytes: AMPLE, origin: MemoryOrigin::Assumed }
-    }
-}
-
-impl fmt::Display for MemoryLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let origin = match self.origin {
-            MemoryOrigin::Key => KEY,
-            MemoryOrigin::Cgroup => "the limit of the cgroup",
-            MemoryOrigin::Machine => "the memory of the machine",
-            MemoryOrigin::Assumed => "assumed, because no limit can be read",
-        };
-        write!(f, "{} MiB ({origin})", self.bytes / MIB)
-    }
-}
 
 /// The memory of a process, divided into parts. The rest is for the program, metadata, partitions, stacks,
 /// the allocator and the page cache.
@@ -219,7 +174,7 @@ fn copies(layers: &Layers, part: MemoryPart) -> usize {
 }
 
 fn log_dirs(layers: &Layers) -> usize {
-    read_log_dirs(layers).len().max(1)
+    layers.log_dirs().len().max(1)
 }
 
 /// Returns `socket.request.max.bytes` without regard to the budget.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_types::{FinishedSwitch, MirrorState};
 
-use crate::settings::Overrides;
+use crate::overrides::Overrides;
 
 /// The beginning of all keys.
 pub const PREFIX: &str = "ottla.mirror.";

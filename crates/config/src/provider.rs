@@ -10,7 +10,10 @@ use figment::{
     value::{Dict, Map, Value, magic::Tagged},
 };
 
-use crate::settings::{Origin, Setting, Settings};
+use crate::{
+    origin::Origin,
+    settings::{Setting, Settings},
+};
 
 /// A configuration source.
 #[derive(Clone, Debug, Default)]

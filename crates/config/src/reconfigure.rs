@@ -4,11 +4,12 @@
 use crate::{
     broker::BrokerConfig,
     key::Scope,
+    overrides::{BrokerResource, Overrides},
     placeholders::dynamic,
     rule::{Prefix, Rule},
-    settings::{Layers, Overrides},
+    settings::Layers,
     stored, table,
-    validate::{BrokerResource, tiering, validate_broker_overrides},
+    validate::{tiering, validate_broker_overrides},
     value::Value,
 };
 

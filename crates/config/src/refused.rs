@@ -2,12 +2,13 @@
 
 use crate::{
     key::{ConfigType, Key, Status},
+    overrides::Overrides,
     remote::{SWITCH, URL},
-    rule::Rule,
-    settings::{Layers, Overrides, default_of},
+    rule::{Rule, foreign_class},
+    settings::Layers,
     table,
     topic::TopicValues,
-    value::Value,
+    value::{Value, default_of},
 };
 
 /// Kafka's own classes whose work Ottla does, by key, in the package `org.apache.kafka`.
@@ -35,13 +36,6 @@ pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
 pub(crate) fn is_unsupported(key: &Key, text: &str) -> bool {
     let text = text.trim();
     !text.is_empty() && !is_built_in(key, text) && Value::parse(key, text).ok() != default_of(key)
-}
-
-/// Returns the rule that a Java class breaks.
-pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> Rule {
-    let problem =
-        format!("Java class {class} cannot be loaded, because this program is not written in Java.");
-    Rule::new(key, problem, remedy)
 }
 
 /// Returns a rule for each refused key that is set, also with a listener's prefix. Defaults break no rule.

@@ -2,19 +2,21 @@
 
 mod aiven;
 mod store;
+mod store_config;
 #[cfg(test)]
 mod tests;
 
 use std::ops::RangeInclusive;
 
-pub use store::{StoreConfig, StorePlace};
+pub use store_config::{StoreConfig, StorePlace};
 
 use crate::{
     fields::fields,
     key::{Key, Scope},
+    origin::Origin,
     reader::Reader,
     rule::Rule,
-    settings::{Origin, Settings},
+    settings::Settings,
     table,
 };
 

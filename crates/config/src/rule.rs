@@ -33,3 +33,10 @@ impl Rule {
         Self { prefix, ..self }
     }
 }
+
+/// Returns the rule that a Java class breaks.
+pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> Rule {
+    let problem =
+        format!("Java class {class} cannot be loaded, because this program is not written in Java.");
+    Rule::new(key, problem, remedy)
+}

@@ -310,11 +310,7 @@ fn text_of_listener(layers: &Layers, listener: &str, mechanism: SaslMechanism, k
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        PasswordLogin,
-        jaas::parse_file,
-        settings::{Origin, Settings},
-    };
+    use crate::{PasswordLogin, jaas::parse_file, origin::Origin, settings::Settings};
 
     const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";

@@ -1,55 +1,22 @@
 //! Values as they were set, and the layers that override each other.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     SchemaRegistryConfig,
     fields::FromValue,
     jaas::LoginContexts,
     jvm::Jvm,
-    key::{Key, Scope},
+    key::Scope,
     login::PasswordLogin,
-    memory::{MemoryBudget, MemoryLimit},
+    memory::MemoryBudget,
+    memory_limit::MemoryLimit,
+    origin::Origin,
+    overrides::{BrokerResource, Overrides},
     placeholders::{Providers, dynamic::Secrets},
     remote, stored, synonyms, table,
-    validate::BrokerResource,
-    value::Value,
+    value::{Value, default_of},
 };
-
-/// The dynamic values of a resource, by key.
-pub type Overrides = BTreeMap<Arc<str>, Arc<str>>;
-
-/// The place where a value was set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// A line of a file.
-    File {
-        /// Path of the file, as it was given.
-        path: Arc<str>,
-        /// The line, from 1.
-        line: usize,
-    },
-    /// A variable of the environment.
-    Variable(Arc<str>),
-    /// An argument `--override key=value`.
-    Argument,
-    /// A default of the cluster of one node that starts without a file.
-    ZeroConfig,
-    /// Another key with the same meaning, such as `broker.id` for `node.id`.
-    Derived(&'static str),
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File { path, line } => write!(f, "{path}:{line}"),
-            Self::Variable(name) => write!(f, "environment variable {name}"),
-            Self::Argument => f.write_str("argument --override"),
-            Self::ZeroConfig => f.write_str("default without a file"),
-            Self::Derived(from) => write!(f, "taken from {from}"),
-        }
-    }
-}
 
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,9 +200,10 @@ impl Layers {
     pub fn list(&self, name: &str) -> Vec<String> {
         Vec::from_value(self.value(name))
     }
-}
 
-/// Returns the default of a key, if it has one.
-pub(crate) fn default_of(key: &Key) -> Option<Value> {
-    key.default_text().map(|text| Value::parse(key, text).expect("every default parses: tested"))
+    /// Returns `log.dirs`, or `log.dir` if `log.dirs` is not set.
+    pub(crate) fn log_dirs(&self) -> Vec<String> {
+        let key = if self.set_text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
+        self.list(key)
+    }
 }

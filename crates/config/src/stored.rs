@@ -6,9 +6,8 @@
 use crate::{
     key::{Key, Range, Scope},
     mirror,
-    settings::Overrides,
+    overrides::{BrokerResource, Overrides, misplaced},
     table,
-    validate::{BrokerResource, misplaced},
     value::{Value, java_trim},
 };
 

@@ -24,6 +24,13 @@ use crate::key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status
 
 pub use removed::removed;
 
+/// The values of `confluent.*.subject.name.strategy`. They are the names of Java classes.
+pub(crate) const STRATEGIES: &[&str] = &[
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+];
+
 /// Turns the rows of a table file into [`Key`]s. The first word is the [`Status`], with `done` for
 /// `Implemented`. The broker key of a topic key is in parentheses.
 macro_rules! keys {

@@ -1,19 +1,22 @@
 //! The typed configuration of a topic. Values of the topic override values of the broker, and these override
 //! the defaults.
 
+mod schema_validation;
+
 use std::sync::Arc;
 
 use ottla_records::{Codec, TimestampType, validate::TargetCompression};
+pub use schema_validation::{FieldValidation, SchemaValidation, SubjectStrategy};
 
 use crate::{
     fields::{FromValue, fields},
     key::{Key, Scope},
     mirror::{TopicMirror, finished_switch},
+    overrides::Overrides,
     remote,
-    schema_validation::SchemaValidation,
-    settings::{Layers, Overrides, default_of},
+    settings::Layers,
     stored, synonyms, table,
-    value::Value,
+    value::{Value, default_of},
 };
 
 /// The values that the configuration of a topic is read from.
@@ -259,7 +262,7 @@ fn from_broker(key: &Key, layers: &Layers) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{Origin, Settings};
+    use crate::{origin::Origin, settings::Settings};
 
     fn layers(set: &[(&str, &str)]) -> Layers {
         let mut settings = Settings::default();

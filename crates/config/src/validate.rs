@@ -6,23 +6,13 @@ pub(crate) mod tiering;
 pub use group::validate_group_overrides;
 
 use crate::{
-    key::{ConfigType, Key, Scope, Update},
+    key::{ConfigType, Key, Scope},
+    overrides::{BrokerResource, Misplaced, Overrides, misplaced},
     refused::is_built_in,
-    settings::{Layers, Overrides},
+    settings::Layers,
     table, topic,
     value::{Value, has_duplicates},
 };
-
-/// The reason why no dynamic value of a key may be set on a resource. It is displayed as Kafka's message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Misplaced {
-    #[error("Cannot update these configs dynamically")]
-    NotDynamic,
-    #[error("These security configs can be dynamically updated only per-listener using the listener prefix")]
-    NeedsListener,
-    #[error("Cannot update these configs at default cluster level, broker id must be specified")]
-    NeedsBroker,
-}
 
 /// Checks one value of a topic. Kafka answers INVALID_CONFIG if it is refused.
 ///
@@ -69,15 +59,6 @@ pub fn validate_topic_change(before: &Overrides, after: &Overrides, layers: &Lay
     tiering::check_change(before, after, layers)
 }
 
-/// The broker resource that a dynamic value is set on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BrokerResource {
-    /// One broker: the resource named by its id.
-    One,
-    /// All brokers: the resource with the empty name.
-    Default,
-}
-
 /// Checks the values of a broker resource (KIP-226). Kafka answers INVALID_REQUEST if they are refused.
 /// Unknown keys pass, because they may belong to plugins.
 ///
@@ -111,23 +92,4 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         }
         Ok(())
     })
-}
-
-/// Returns the reason if no value of this name may be set on the resource.
-pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<Misplaced> {
-    // Kafka makes the first two checks only for names without a listener prefix.
-    if key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown {
-        Some(Misplaced::NotDynamic)
-    } else if key.name == name && is_key_material(name) {
-        Some(Misplaced::NeedsListener)
-    } else if resource == BrokerResource::Default && key.update == Update::PerBroker {
-        Some(Misplaced::NeedsBroker)
-    } else {
-        None
-    }
-}
-
-/// True for keys with TLS keys and certificates. They may change only for a single listener.
-fn is_key_material(name: &str) -> bool {
-    name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"
 }

@@ -234,6 +234,11 @@ fn java_double(value: f64) -> String {
     format!("{digits}{point}E{exponent}")
 }
 
+/// Returns the default of a key, if it has one.
+pub(crate) fn default_of(key: &Key) -> Option<Value> {
+    key.default_text().map(|text| Value::parse(key, text).expect("every default parses: tested"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,10 +13,11 @@ use crate::{
     jaas::JAAS,
     login::PasswordLogin,
     mechanism::SaslMechanism,
+    origin::Origin,
     placeholders::ReadFile,
     provider::Flat,
     sasl::{BETWEEN_BROKERS, ENABLED, TO_CONTROLLERS},
-    settings::{Origin, Settings},
+    settings::Settings,
 };
 
 const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";

@@ -2,12 +2,7 @@
 //! would become several clusters, so they are refused.
 
 use super::{CFG, endpoints, error, filled};
-use crate::{
-    error::ConfigErrors,
-    listeners::Endpoint,
-    provider::Flat,
-    settings::{Origin, Settings},
-};
+use crate::{error::ConfigErrors, listeners::Endpoint, origin::Origin, provider::Flat, settings::Settings};
 
 /// Keys whose value cannot exceed 1 on a single broker.
 const REPLICAS: &[&str] = &[

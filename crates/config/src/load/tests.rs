@@ -1,7 +1,7 @@
 //! Tests of precedence, warnings and errors when a configuration is loaded.
 
 use super::*;
-use crate::{listeners::SecurityProtocol, settings::Overrides};
+use crate::{listeners::SecurityProtocol, overrides::Overrides};
 
 const BASE: &str = "process.roles=broker,controller\n\
                     node.id=1\n\

@@ -4,12 +4,13 @@ use crate::{
     broker::BrokerConfig,
     console::ConsoleConfig,
     key::{Scope, Status},
+    origin::Origin,
     placeholders,
     remote::{self, PlugInKey},
     schema_registry::SchemaRegistryConfig,
-    settings::{Origin, Setting, Settings, default_of},
+    settings::{Setting, Settings},
     table,
-    value::Value,
+    value::{Value, default_of},
 };
 
 /// Returns all warnings, one line each.

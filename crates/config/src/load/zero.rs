@@ -3,8 +3,8 @@
 use crate::{
     key::{Key, Scope},
     listeners::Endpoint,
+    origin::Origin,
     provider::Flat,
-    settings::Origin,
     table::find,
 };
 

@@ -11,7 +11,8 @@ use crate::{
     BrokerResource,
     jaas::{Secret, parse_module},
     key::ConfigType,
-    settings::{Layers, Overrides},
+    overrides::Overrides,
+    settings::Layers,
     table,
 };
 

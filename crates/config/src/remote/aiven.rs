@@ -3,7 +3,7 @@
 
 use super::{
     PlugIn, PlugInKey,
-    store::{StoreConfig, StorePlace, is_prefix},
+    store_config::{StoreConfig, StorePlace, is_prefix},
 };
 use crate::rule::Rule;
 

@@ -1,75 +1,18 @@
 //! The object store of tiered storage. Its URL names it, or the settings of Aiven's plug-in do.
 
-use std::{fmt, path::PathBuf};
-
 use super::{
-    METADATA_CLASS, OPTIONS, PlugIn, STORE_CLASS, SWITCH, URL, aiven, default_text, filled, of_tiering_broker,
+    METADATA_CLASS, OPTIONS, PlugIn, STORE_CLASS, SWITCH, URL, aiven, default_text, filled,
+    of_tiering_broker,
+    store_config::{StoreConfig, StorePlace, is_prefix},
 };
-use crate::{reader::Reader, refused::foreign_class, rule::Rule, settings::Settings};
+use crate::{
+    reader::Reader,
+    rule::{Rule, foreign_class},
+    settings::Settings,
+};
 
 const FORMS: &str =
     "write s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///directory";
-
-/// The kind and the name of an object store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StorePlace {
-    /// A directory that all brokers share.
-    Directory(PathBuf),
-    /// Amazon S3, or a compatible server.
-    S3 {
-        /// Name of the bucket.
-        bucket: String,
-    },
-    /// Google Cloud Storage.
-    Google {
-        /// Name of the bucket.
-        bucket: String,
-    },
-    /// Azure Blob Storage.
-    Azure {
-        /// Name of the container.
-        container: String,
-    },
-}
-
-/// An object store. `Display` shows its URL, which has no secret.
-#[derive(Clone, PartialEq, Eq)]
-pub struct StoreConfig {
-    /// The bucket.
-    pub place: StorePlace,
-    /// Beginning of the names of this cluster's objects. It may be empty, and need not end with a slash.
-    pub prefix: String,
-    /// Names and values of settings of the `object_store` crate. Later ones win. `Debug` hides the values.
-    pub options: Vec<(String, String)>,
-    /// `ottla.remote.request.timeout.ms`.
-    pub request_timeout_ms: i64,
-}
-
-impl fmt::Display for StoreConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = &self.prefix;
-        match &self.place {
-            StorePlace::Directory(path) => {
-                write!(f, "file://{}/{prefix}", path.to_string_lossy().trim_end_matches('/'))
-            }
-            StorePlace::S3 { bucket } => write!(f, "s3://{bucket}/{prefix}"),
-            StorePlace::Google { bucket } => write!(f, "gs://{bucket}/{prefix}"),
-            StorePlace::Azure { container } => write!(f, "az://{container}/{prefix}"),
-        }
-    }
-}
-
-impl fmt::Debug for StoreConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<&String> = self.options.iter().map(|(name, _)| name).collect();
-        f.debug_struct("StoreConfig")
-            .field("place", &self.place)
-            .field("prefix", &self.prefix)
-            .field("options", &names)
-            .field("request_timeout_ms", &self.request_timeout_ms)
-            .finish()
-    }
-}
 
 /// Returns the store, if tiered storage is on and the settings are valid.
 pub(super) fn read(from: &mut Reader<'_>) -> Option<StoreConfig> {
@@ -159,13 +102,6 @@ fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
 
 fn is_bucket_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-}
-
-/// True if the `object_store` crate can address names that begin with `prefix`.
-pub(super) fn is_prefix(prefix: &str) -> bool {
-    // The text after the last slash is only the beginning of a part.
-    let mut parts = prefix.rsplit('/').skip(1);
-    !prefix.contains(char::is_control) && parts.all(|part| !matches!(part, "" | "." | ".."))
 }
 
 /// Parses `name=value,name=value`. An error has only the number of the entry, which may be a secret.

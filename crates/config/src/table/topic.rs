@@ -3,8 +3,7 @@
 //! One entry per key: status, name, type, default, valid values, importance, when the value can change. The
 //! description follows.
 
-use super::keys;
-use crate::schema_validation::STRATEGIES;
+use super::{STRATEGIES, keys};
 
 keys! { TOPIC: Topic;
     done "cleanup.policy" ("log.cleanup.policy"): List = "delete", ListOf(&["compact", "delete"]), Medium, Dynamic;

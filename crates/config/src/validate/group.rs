@@ -4,7 +4,8 @@ use super::{check_names, find};
 use crate::{
     groups::{STREAMS_ASSIGNORS, assignors, limit_key},
     key::Scope,
-    settings::{Layers, Overrides},
+    overrides::Overrides,
+    settings::Layers,
     value::{Value, has_duplicates},
 };
 

@@ -1,9 +1,10 @@
 //! Rules of tiered topics, with Kafka's error messages (KIP-405, KIP-950, KIP-1241).
 
 use crate::{
+    overrides::Overrides,
     remote::SWITCH,
     rule::Rule,
-    settings::{Layers, Overrides},
+    settings::Layers,
     topic::{Retention, TopicValues},
 };
 

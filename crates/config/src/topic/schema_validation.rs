@@ -2,14 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::topic::TopicValues;
-
-/// The values of `confluent.*.subject.name.strategy`. They are the names of Java classes.
-pub(crate) const STRATEGIES: &[&str] = &[
-    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
-    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
-    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
-];
+use super::TopicValues;
 
 /// The rule for the subject that must have a record's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +70,7 @@ impl FieldValidation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BrokerConfig, validate_topic_override};
+    use crate::{BrokerConfig, table::STRATEGIES, validate_topic_override};
 
     fn rules(pairs: &[(&str, &str)]) -> Option<Arc<SchemaValidation>> {
         let own = pairs.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect();

@@ -1,0 +1,47 @@
+//! Dynamic values, and the broker resources on which Kafka allows each key to be set (KIP-226).
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::key::{ConfigType, Key, Update};
+
+/// The dynamic values of a resource, by key.
+pub type Overrides = BTreeMap<Arc<str>, Arc<str>>;
+
+/// The broker resource that a dynamic value is set on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerResource {
+    /// One broker: the resource named by its id.
+    One,
+    /// All brokers: the resource with the empty name.
+    Default,
+}
+
+/// The reason why no dynamic value of a key may be set on a resource. It is displayed as Kafka's message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Misplaced {
+    #[error("Cannot update these configs dynamically")]
+    NotDynamic,
+    #[error("These security configs can be dynamically updated only per-listener using the listener prefix")]
+    NeedsListener,
+    #[error("Cannot update these configs at default cluster level, broker id must be specified")]
+    NeedsBroker,
+}
+
+/// Returns the reason if no value of this name may be set on the resource.
+pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<Misplaced> {
+    // Kafka makes the first two checks only for names without a listener prefix.
+    if key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown {
+        Some(Misplaced::NotDynamic)
+    } else if key.name == name && is_key_material(name) {
+        Some(Misplaced::NeedsListener)
+    } else if resource == BrokerResource::Default && key.update == Update::PerBroker {
+        Some(Misplaced::NeedsBroker)
+    } else {
+        None
+    }
+}
+
+/// True for keys with TLS keys and certificates. They may change only for a single listener.
+fn is_key_material(name: &str) -> bool {
+    name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"
+}
