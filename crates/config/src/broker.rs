@@ -365,7 +365,7 @@ impl BrokerConfig {
     #[must_use]
     pub fn start_with(&self, cluster: &Overrides, broker: &Overrides) -> Self {
         let mut layers = Layers::new(Arc::clone(&self.layers.fixed), cluster.clone(), broker.clone());
-        layers.secrets = Secrets::read(&layers);
+        layers.secrets = Secrets::read(&layers.fixed.providers, &layers.cluster, &layers.broker);
         let mut from = Reader { layers: &layers, rules: Vec::new() };
         let mut next = Self::read(&mut from);
         cross::check(&next, &layers, &mut from.rules);

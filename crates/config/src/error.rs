@@ -1,8 +1,6 @@
 //! Errors of a configuration, each with its place and a remedy.
 
-use crate::{
-    key::ConfigType, location::Location, origin::Origin, remote, rule::Rule, settings::Settings, table,
-};
+use crate::origin::Origin;
 
 /// An error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,30 +56,3 @@ pub enum ConfigError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct ConfigErrors(pub Vec<ConfigError>);
-
-impl ConfigErrors {
-    /// Adds to each broken rule the place where its key was set.
-    pub fn of_rules(rules: Vec<Rule>, settings: &Settings) -> Self {
-        let place = |key: &str| match settings.get(key) {
-            // The query of a store's URL may be a signature.
-            Some(setting) if is_password(key) || key == remote::URL && setting.text.contains('?') => {
-                format!("{}: {key}=\"[hidden]\"", setting.origin)
-            }
-            Some(setting) if key.split('.').next_back() == Some("url") => {
-                format!("{}: {key}=\"{}\"", setting.origin, Location::without_password(&setting.text))
-            }
-            Some(setting) => format!("{}: {key}=\"{}\"", setting.origin, setting.text),
-            None => key.to_owned(),
-        };
-        let error = |rule: Rule| ConfigError::Rule {
-            place: place(rule.key),
-            problem: rule.problem,
-            remedy: rule.remedy,
-        };
-        Self(rules.into_iter().map(error).collect())
-    }
-}
-
-fn is_password(key: &str) -> bool {
-    table::find_broker(key).is_some_and(|key| key.kind == ConfigType::Password)
-}

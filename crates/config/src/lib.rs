@@ -22,6 +22,7 @@ mod client_metrics;
 mod console;
 mod controller;
 mod cross;
+mod derived;
 mod describe;
 mod duration;
 pub mod environment;

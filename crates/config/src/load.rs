@@ -12,7 +12,7 @@ use crate::{
     memory_limit::MemoryLimit,
     origin::Origin,
     overrides::Overrides,
-    placeholders::{self, ReadFile, Sources},
+    placeholders::{ReadFile, Sources},
     properties,
     provider::{self, Flat},
     settings::{Layers, Setting, Settings},
@@ -189,7 +189,7 @@ fn check_values(settings: &Settings) -> Vec<ConfigError> {
 /// Replaces the placeholders of config providers.
 fn fill_placeholders(settings: &mut Settings, inputs: &Inputs<'_>) -> Vec<ConfigError> {
     let sources = Sources { environment: inputs.environment.to_vec(), files: inputs.files };
-    let unfilled = placeholders::fill(settings, sources).into_iter();
+    let unfilled = settings.fill_placeholders(sources).into_iter();
     let error = |(name, problem): (String, String)| {
         let key = table::find_broker(&name).unwrap_or(&table::UNKNOWN);
         let remedy = if name.ends_with(".class") {
@@ -251,6 +251,7 @@ fn in_unit(key: &Key, text: &str) -> Option<String> {
     Some(format!("write it in {name}: {}={}", key.name, unit.read(text.trim())?))
 }
 
+mod broken_rules;
 mod warnings;
 mod zero;
 

@@ -6,12 +6,11 @@ pub(crate) mod dynamic;
 use std::{
     fmt,
     path::{Component, Path, PathBuf},
-    sync::Arc,
 };
 
 use regex::Regex;
 
-use crate::{properties, settings::Settings};
+use crate::properties;
 
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider";
@@ -41,6 +40,41 @@ pub(crate) struct Providers {
 }
 
 impl Providers {
+    /// Reads the providers that `config.providers` names. `text_of` returns the value of a key. Providers
+    /// with invalid settings are left out, and their problems are returned.
+    pub(crate) fn read<'a>(
+        text_of: &dyn Fn(&str) -> Option<&'a str>,
+        sources: Sources,
+    ) -> (Self, Vec<Unfilled>) {
+        let names = text_of(PROVIDERS).unwrap_or_default().split(',').map(str::trim);
+        let mut declared = Vec::new();
+        let mut problems = Vec::new();
+        for name in names.filter(|name| !name.is_empty()) {
+            match Provider::read(text_of, name) {
+                Ok(provider) => declared.extend(provider),
+                Err(unfilled) => problems.push(unfilled),
+            }
+        }
+        (Self { declared, sources }, problems)
+    }
+
+    /// Returns the value of a key with its placeholders replaced. `None` if the value stays as it is, which
+    /// is always so for the settings of the providers themselves.
+    pub(crate) fn fill(&self, key: &str, text: &str) -> Result<Option<String>, String> {
+        if key.starts_with(PROVIDERS) { Ok(None) } else { replace(text, self) }
+    }
+
+    /// True if the key configures one of these providers.
+    pub(crate) fn has_key(&self, key: &str) -> bool {
+        self.declared.iter().any(|provider| {
+            let parameter = match provider.kind {
+                ProviderType::File | ProviderType::Directory => "param.allowed.paths",
+                ProviderType::Variable => "param.allowlist.pattern",
+            };
+            ["class", parameter].iter().any(|end| key == format!("{PROVIDERS}.{}.{end}", provider.name))
+        })
+    }
+
     fn names(&self) -> impl Iterator<Item = &str> {
         self.declared.iter().map(|provider| provider.name.as_str())
     }
@@ -53,7 +87,7 @@ impl fmt::Debug for Providers {
     }
 }
 
-/// Compares only names. The [`Settings`] that own the providers have their parameters.
+/// Compares only names. The [`crate::Settings`] that own the providers have their parameters.
 impl PartialEq for Providers {
     fn eq(&self, other: &Self) -> bool {
         self.names().eq(other.names())
@@ -85,35 +119,6 @@ enum ProviderType {
 /// A key whose value cannot be used, and the reason.
 pub(crate) type Unfilled = (String, String);
 
-/// Replaces the placeholders of all configured providers. As in Kafka, other placeholders are plain text.
-/// The settings keep the providers for dynamic values.
-pub(crate) fn fill(settings: &mut Settings, sources: Sources) -> Vec<Unfilled> {
-    let names = settings.text(PROVIDERS).unwrap_or_default().split(',').map(str::trim).map(str::to_owned);
-    let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
-    let mut providers = Vec::new();
-    let mut problems = Vec::new();
-    for name in names {
-        match Provider::read(settings, &name) {
-            Ok(provider) => providers.extend(provider),
-            Err(unfilled) => problems.push(unfilled),
-        }
-    }
-    let providers = Arc::new(Providers { declared: providers, sources });
-    settings.providers = Arc::clone(&providers);
-    let mut filled = Vec::new();
-    for (key, setting) in settings.iter().filter(|(key, _)| !key.starts_with(PROVIDERS)) {
-        match replace(&setting.text, &providers) {
-            Ok(Some(text)) => filled.push((key.to_owned(), text, setting.origin.clone())),
-            Ok(None) => {}
-            Err(problem) => problems.push((key.to_owned(), problem)),
-        }
-    }
-    for (key, text, origin) in filled {
-        settings.set(key, text, origin);
-    }
-    problems
-}
-
 /// Returns the text with the values of its placeholders. `None` if there are none.
 fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> {
     let mut out = String::new();
@@ -144,22 +149,11 @@ fn placeholder(text: &str) -> Option<(&str, &str, &str)> {
     Some((before, inside, behind))
 }
 
-/// True if the key configures a provider that `config.providers` names.
-pub(crate) fn is_provider_key(settings: &Settings, key: &str) -> bool {
-    settings.providers.declared.iter().any(|provider| {
-        let parameter = match provider.kind {
-            ProviderType::File | ProviderType::Directory => "param.allowed.paths",
-            ProviderType::Variable => "param.allowlist.pattern",
-        };
-        ["class", parameter].iter().any(|end| key == format!("{PROVIDERS}.{}.{end}", provider.name))
-    })
-}
-
 impl Provider {
     /// Reads the settings of a provider. As in Kafka, a provider without a class is ignored.
-    fn read(settings: &Settings, name: &str) -> Result<Option<Self>, Unfilled> {
+    fn read<'a>(text_of: &dyn Fn(&str) -> Option<&'a str>, name: &str) -> Result<Option<Self>, Unfilled> {
         let key = |key: &str| format!("{PROVIDERS}.{name}.{key}");
-        let Some(class) = settings.text(&key("class")) else { return Ok(None) };
+        let Some(class) = text_of(&key("class")) else { return Ok(None) };
         let kind = match class.trim().strip_prefix(PACKAGE).unwrap_or_default() {
             ".FileConfigProvider" => ProviderType::File,
             ".DirectoryConfigProvider" => ProviderType::Directory,
@@ -179,8 +173,8 @@ impl Provider {
         Ok(Some(Self {
             name: name.to_owned(),
             kind,
-            allowed: settings.text(&key("param.allowed.paths")).filter(|text| !text.is_empty()).map(paths),
-            pattern: settings.text(&pattern).filter(|text| !text.is_empty()).map(compile).transpose()?,
+            allowed: text_of(&key("param.allowed.paths")).filter(|text| !text.is_empty()).map(paths),
+            pattern: text_of(&pattern).filter(|text| !text.is_empty()).map(compile).transpose()?,
         }))
     }
 
@@ -223,7 +217,7 @@ impl Provider {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Origin;
+    use crate::{Origin, Settings};
 
     const CONFIGURED: &[(&str, &str)] = &[
         (PROVIDERS, "file, dir,env"),
@@ -247,7 +241,7 @@ mod tests {
         let environment =
             vec![("DB_USER".to_owned(), "ann".to_owned()), ("HOME".to_owned(), "/root".to_owned())];
         let sources = Sources { environment, files: ReadFile(read) };
-        match fill(&mut settings, sources).pop() {
+        match settings.fill_placeholders(sources).pop() {
             Some((key, problem)) => Err(format!("{key}: {problem}")),
             None => Ok(settings.text("a").expect("still there").to_owned()),
         }

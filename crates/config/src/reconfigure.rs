@@ -38,8 +38,11 @@ pub fn validate_broker_change(
     wanted: &Overrides,
     resource: BrokerResource,
 ) -> Result<(), String> {
-    dynamic::check(now, wanted, resource)?;
-    let before = if resource == BrokerResource::One { &now.broker } else { &now.cluster };
+    let (before, other) = match resource {
+        BrokerResource::One => (&now.broker, &now.cluster),
+        BrokerResource::Default => (&now.cluster, &now.broker),
+    };
+    dynamic::check(&now.fixed.providers, before, wanted, other)?;
     validate_broker_overrides(&stored::to_check(Scope::Broker, before, wanted), resource)?;
     let next = match resource {
         BrokerResource::One => Layers::new(now.fixed.clone(), now.cluster.clone(), wanted.clone()),

@@ -9,12 +9,11 @@ use crate::{
     jvm::Jvm,
     key::Scope,
     login::PasswordLogin,
-    memory::MemoryBudget,
     memory_limit::MemoryLimit,
     origin::Origin,
     overrides::{BrokerResource, Overrides},
-    placeholders::{Providers, dynamic::Secrets},
-    remote, stored, synonyms, table,
+    placeholders::{Providers, Sources, Unfilled, dynamic::Secrets},
+    stored, synonyms, table,
     value::{Value, default_of},
 };
 
@@ -73,6 +72,21 @@ impl Settings {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
         self.by_name.iter().map(|(name, setting)| (name.as_str(), setting))
     }
+
+    /// Replaces the placeholders of all configured providers. As in Kafka, other placeholders are plain text.
+    /// The settings keep the providers for dynamic values.
+    pub(crate) fn fill_placeholders(&mut self, sources: Sources) -> Vec<Unfilled> {
+        let (providers, mut problems) = Providers::read(&|key| self.text(key), sources);
+        for (key, setting) in &mut self.by_name {
+            match providers.fill(key, &setting.text) {
+                Ok(Some(text)) => setting.text = text,
+                Ok(None) => {}
+                Err(problem) => problems.push((key.clone(), problem)),
+            }
+        }
+        self.providers = Arc::new(providers);
+        problems
+    }
 }
 
 /// The layers of a broker's configuration. Later layers override earlier ones: defaults, the values at the
@@ -89,15 +103,15 @@ pub struct Layers {
     pub broker: Overrides,
     effective: BTreeMap<String, String>,
     /// Values that follow from the memory budget. They override all layers.
-    derived: BTreeMap<&'static str, i64>,
+    pub(crate) derived: BTreeMap<&'static str, i64>,
     /// Values of the placeholders in dynamic values. Empty, unless [`crate::BrokerConfig::start_with`] read
     /// them.
     pub(crate) secrets: Secrets,
 }
 
 impl Layers {
-    /// Combines the layers. Leaves out the dynamic values that brokers ignore.
-    pub fn new(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
+    /// Merges the layers. Unlike [`new`](Self::new), it does not add the values that the memory budget sets.
+    pub(crate) fn merge(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
         let cluster = stored::usable_by_broker(cluster, BrokerResource::Default);
         let broker = stored::usable_by_broker(broker, BrokerResource::One);
         let mut effective: BTreeMap<String, String> =
@@ -112,16 +126,7 @@ impl Layers {
             }
             effective.insert(name.to_string(), text.to_string());
         }
-        let derived = BTreeMap::new();
-        let mut layers = Self { fixed, cluster, broker, effective, derived, secrets: Secrets::default() };
-        layers.derived = MemoryBudget::read(&layers).derived_values(&layers);
-        layers
-    }
-
-    /// Returns layers without dynamic values. The URL of a store turns tiered storage on by default.
-    pub fn fixed_only(mut fixed: Settings) -> Self {
-        remote::imply_switch(&mut fixed);
-        Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())
+        Self { fixed, cluster, broker, effective, derived: BTreeMap::new(), secrets: Secrets::default() }
     }
 
     /// True if these stored values would give the same layers, apart from the schema registry's notes.

@@ -5,7 +5,6 @@ use crate::{
     console::ConsoleConfig,
     key::{Scope, Status},
     origin::Origin,
-    placeholders,
     remote::{self, PlugInKey},
     schema_registry::SchemaRegistryConfig,
     settings::{Setting, Settings},
@@ -17,7 +16,7 @@ use crate::{
 pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
     let settings = &config.layers.fixed;
     let own = settings.iter().filter(|(name, setting)| {
-        !placeholders::is_provider_key(settings, name)
+        !settings.providers.has_key(name)
             && !matches!(setting.origin, Origin::ZeroConfig | Origin::Derived(_))
     });
     let of_keys = own.filter_map(|(name, setting)| {

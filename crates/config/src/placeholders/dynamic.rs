@@ -1,18 +1,16 @@
 //! Placeholders in dynamic values of brokers (KIP-421).
 //!
 //! Clients choose these values, so a placeholder must not show them a file or the environment
-//! (CVE-2026-112375). Therefore only passwords and keys may have placeholders. The [`Layers`] keep the text
-//! as it was written, and only the settings of TLS and SASL ask for the secret behind it.
+//! (CVE-2026-112375). Therefore only passwords and keys may have placeholders. The [`crate::Layers`] keep the
+//! text as it was written, and only the settings of TLS and SASL ask for the secret behind it.
 
 use std::collections::BTreeMap;
 
-use super::{PROVIDERS, placeholder, replace};
+use super::{PROVIDERS, Providers, placeholder, replace};
 use crate::{
-    BrokerResource,
     jaas::{Secret, parse_module},
     key::ConfigType,
     overrides::Overrides,
-    settings::Layers,
     table,
 };
 
@@ -30,11 +28,10 @@ pub(crate) struct Secrets {
 
 impl Secrets {
     /// Asks the providers that the process was started with.
-    pub(crate) fn read(layers: &Layers) -> Self {
-        let providers = &layers.fixed.providers;
+    pub(crate) fn read(providers: &Providers, cluster: &Overrides, broker: &Overrides) -> Self {
         let mut secrets = Self::default();
         let mut total = 0;
-        for (name, value) in layers.broker.iter().chain(&layers.cluster) {
+        for (name, value) in broker.iter().chain(cluster) {
             for text in secret_parts(name, value) {
                 let found = count(&text, |provider| providers.names().any(|name| name == provider));
                 if found == 0 || secrets.by_text.contains_key(&text) {
@@ -72,12 +69,15 @@ pub(crate) fn is_password_option(option: &str) -> bool {
 }
 
 /// Refuses new values with placeholders that would stay plain text. Asks no provider.
-pub(crate) fn check(now: &Layers, wanted: &Overrides, resource: BrokerResource) -> Result<(), String> {
-    let (before, other) = match resource {
-        BrokerResource::One => (&now.broker, &now.cluster),
-        BrokerResource::Default => (&now.cluster, &now.broker),
-    };
-    let is_declared = |provider: &str| now.fixed.providers.names().any(|name| name == provider);
+///
+/// A broker resource changes from `before` to `wanted`. `other` has the values of the other broker resource.
+pub(crate) fn check(
+    providers: &Providers,
+    before: &Overrides,
+    wanted: &Overrides,
+    other: &Overrides,
+) -> Result<(), String> {
+    let is_declared = |provider: &str| providers.names().any(|name| name == provider);
     let is_dynamic = |provider: &str| {
         let lists = [wanted, other].into_iter().filter_map(|values| values.get(PROVIDERS));
         lists.flat_map(|list| list.split(',')).any(|name| name.trim() == provider)
@@ -127,7 +127,7 @@ fn count(text: &str, is_provider: impl Fn(&str) -> bool) -> usize {
 mod tests {
     use super::*;
     use crate::{
-        BrokerConfig, Inputs, Loaded, ReadFile, SecurityProtocol, describe_broker, load,
+        BrokerConfig, BrokerResource, Inputs, Loaded, ReadFile, SecurityProtocol, describe_broker, load,
         validate_broker_change,
     };
 
@@ -183,7 +183,8 @@ mod tests {
         let class = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
         let own = [(PROVIDERS, "env"), ("config.providers.env.class", class), (PASSWORD, "${env:HOME}")];
         assert_eq!(password(&with(&own)), "${env:HOME}");
-        let refused = check(&started().broker.layers, &values(&own), BrokerResource::One).unwrap_err();
+        let refused =
+            validate_broker_change(&started().broker.layers, &values(&own), BrokerResource::One).unwrap_err();
         assert!(refused.contains("server.properties declares"), "{refused}");
         let wider =
             with(&[("config.providers.file.param.allowed.paths", "/"), (PASSWORD, "${file:/etc/a:pw}")]);

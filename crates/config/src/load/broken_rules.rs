@@ -1,0 +1,38 @@
+//! Turns broken rules into errors that say where each key was set, without revealing secrets.
+
+use crate::{
+    error::{ConfigError, ConfigErrors},
+    key::ConfigType,
+    location::Location,
+    remote,
+    rule::Rule,
+    settings::Settings,
+    table,
+};
+
+impl ConfigErrors {
+    /// Adds to each broken rule the place where its key was set.
+    pub fn of_rules(rules: Vec<Rule>, settings: &Settings) -> Self {
+        let place = |key: &str| match settings.get(key) {
+            // The query of a store's URL may be a signature.
+            Some(setting) if is_password(key) || key == remote::URL && setting.text.contains('?') => {
+                format!("{}: {key}=\"[hidden]\"", setting.origin)
+            }
+            Some(setting) if key.split('.').next_back() == Some("url") => {
+                format!("{}: {key}=\"{}\"", setting.origin, Location::without_password(&setting.text))
+            }
+            Some(setting) => format!("{}: {key}=\"{}\"", setting.origin, setting.text),
+            None => key.to_owned(),
+        };
+        let error = |rule: Rule| ConfigError::Rule {
+            place: place(rule.key),
+            problem: rule.problem,
+            remedy: rule.remedy,
+        };
+        Self(rules.into_iter().map(error).collect())
+    }
+}
+
+fn is_password(key: &str) -> bool {
+    table::find_broker(key).is_some_and(|key| key.kind == ConfigType::Password)
+}
