@@ -1,5 +1,7 @@
 //! The typed configuration of a process.
 
+mod cross;
+
 use std::{path::Path, sync::Arc};
 
 use crate::{
@@ -8,7 +10,6 @@ use crate::{
     cleaner::CleanerConfig,
     console::ConsoleConfig,
     controller::{ControllerConfig, DelegationTokens},
-    cross,
     fields::{FromValue, fields},
     groups::{GroupLimits, ShareGroupLimits},
     listeners::{Listeners, parse_server},

@@ -21,7 +21,6 @@ mod cleaner;
 mod client_metrics;
 mod console;
 mod controller;
-mod cross;
 mod derived;
 mod describe;
 mod duration;
