@@ -193,7 +193,7 @@ def test_refuses_to_act_for_a_user_when_a_client_asks(new_broker):
     principal = b"\0\0\x05User\x05root\0\0"
     for key, body in (
         (30001, bytes([len(principal) + 1]) + principal + b"\x0c127.0.0.1:1\0"),
-        (30002, b"\xff" * 4 + b"\0\1\0"),
+        (30002, b"\xff" * 4 + b"\0\0"),
         (30003, struct.pack(">ibqb", -1, 0, 0, 0)),
         (30003, struct.pack(">ibqb", 2, 1, 0, 0)),
     ):
@@ -296,7 +296,8 @@ def test_answers_a_probe_only_when_its_topic_is_permitted(new_broker):
         write(broker, create(broker, name), [{"value": "x"}])
     rules = [acls.acl("describe", "cluster", "kafka-cluster"), acls.acl("describe", "topic", "open")]
     probes = json.dumps([["open", 0, -(2**63)], ["open", 0, 2**63 - 1], ["open", -1, 0], ["classified", 0, 0]]).encode()
-    frame = struct.pack(">hhihbib", 30002, 0, 1, -1, 0, 0, 0) + bytes([1, 1, 0, len(probes)]) + probes
+    field = bytes([len(probes) + 1]) + probes
+    frame = struct.pack(">hhihbib", 30002, 0, 1, -1, 0, 0, 0) + bytes([1, 0, len(field)]) + field
     with acls.granted(acls.protect(broker), rules) as grant, acls.stranger(broker) as client:
         grant()
         grant()

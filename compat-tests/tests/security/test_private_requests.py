@@ -40,7 +40,7 @@ def act_as_admin(client: Connection, key: bytes | None) -> int | None:
     if key is None:
         return ask_private(client, ACT_AS, body + b"\0")
     proof = struct.pack(">i", 1) + hmac.digest(hmac.digest(key, ADMIN, "sha256"), FAR, "sha256")
-    return ask_private(client, ACT_AS, body + bytes([1, 0, len(proof)]) + proof)
+    return ask_private(client, ACT_AS, body + bytes([1, 0, len(proof) + 1, len(proof) + 1]) + proof)
 
 
 def key_on_disk(node) -> bytes:
@@ -169,7 +169,7 @@ def test_refuses_each_addition_when_a_client_lacks_the_acl(new_broker):
     with acls.stranger(node, node.controller_port) as client:
         assert ask_private(client, RAFT, RAFT_BODY) == DENIED
         assert ask_private(client, NETWORK, struct.pack(">ibqb", 2, 1, 0, 0)) == DENIED
-        assert ask_private(client, REPORT, b"\xff" * 4 + b"\0\1\0") == DENIED
+        assert ask_private(client, REPORT, b"\xff" * 4 + b"\0\0") == DENIED
         heartbeat = Request("BrokerHeartbeat", 1, {"BrokerId": 1, "_tags": {NODE_TAG: "", STANDING_TAG: ""}})
         for request in (heartbeat, Request("AlterPartition", 3), envelope(creation("never"), "ANONYMOUS")):
             assert client.ask(*request)["ErrorCode"] == DENIED, request.api

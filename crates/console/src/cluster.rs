@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use ottla_client::{Client, Error, Node, Spec, To, Topic, text};
 use ottla_codec::{
     Request,
-    messages::{OttlaConsoleResponse, OttlaReportRequest},
+    messages::{OttlaReportRequest, OttlaReportResponse},
 };
 use ottla_report::Report;
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _, TopicPartition};
@@ -87,7 +87,7 @@ pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
     })
 }
 
-fn parse(answer: &OttlaConsoleResponse) -> Option<Report> {
+fn parse(answer: &OttlaReportResponse) -> Option<Report> {
     serde_json::from_slice(&answer.report).ok()
 }
 

@@ -54,7 +54,7 @@ fn main() -> std::io::Result<()> {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         state >> 8
     };
-    for (index, api) in api::APIS.iter().enumerate() {
+    for (index, api) in api::all().enumerate() {
         for version in api.min..=api.max {
             for (name, fill) in [("some", Fill::Some), ("all", Fill::All)] {
                 let chosen = [index as u8, (version - api.min) as u8];

@@ -4,7 +4,7 @@
 //! So the broker closes their connections. It does so already at ApiVersions, because clients prefer a broker
 //! with a working connection for their next Metadata request.
 
-use ottla_codec::{OTTLA_RAFT, api};
+use ottla_codec::api;
 
 use crate::ClientFacts;
 
@@ -22,5 +22,5 @@ const DESCRIPTIONS: [i16; 6] = [
 /// True if the request is served. The software's name gives no permission: the ACLs apply as always.
 pub(crate) fn is_served(key: i16, client: &ClientFacts) -> bool {
     let is_own = client.software().is_some_and(|software| &*software.name == "ottla");
-    key >= OTTLA_RAFT || (is_own && DESCRIPTIONS.contains(&key))
+    key >= api::OTTLA_RAFT || (is_own && DESCRIPTIONS.contains(&key))
 }

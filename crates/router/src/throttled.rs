@@ -53,7 +53,9 @@ throttled! {
 }
 
 never_throttled! {
-    DescribeQuorumResponse EnvelopeResponse OttlaRaftResponse OttlaConsoleResponse OttlaSchemasResponse
+    DescribeQuorumResponse EnvelopeResponse
+    OttlaActAsResponse OttlaAlterMirrorResponse OttlaMirrorResponse OttlaNetworkResponse OttlaRaftResponse
+    OttlaReportResponse OttlaSchemasResponse
     SaslAuthenticateResponse SaslHandshakeResponse
     WriteTxnMarkersResponse
     DeleteShareGroupStateResponse InitializeShareGroupStateResponse ReadShareGroupStateResponse

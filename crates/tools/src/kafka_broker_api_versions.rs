@@ -57,7 +57,7 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
                 .api_keys
                 .iter()
                 // Kafka's tool does not see the private APIs.
-                .filter(|api| api.api_key < ottla_codec::OTTLA_RAFT)
+                .filter(|api| api.api_key < api::OTTLA_RAFT)
                 .map(|api| (api.api_key, (api.min_version, api.max_version)))
                 .collect_tree())
         });

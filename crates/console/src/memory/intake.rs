@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use ottla_codec::{OTTLA_RAFT, api};
+use ottla_codec::api;
 use ottla_net::peer::ResponseCheck;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -54,7 +54,7 @@ impl ResponseCheck for Intake {
     fn admits(&self, key: i16, length: usize) -> bool {
         let more = match key {
             api::API_VERSIONS => length,
-            OTTLA_RAFT.. => length * PER_REPORT_BYTE,
+            api::OTTLA_RAFT.. => length * PER_REPORT_BYTE,
             _ => length * PER_RESPONSE_BYTE,
         };
         let mut bytes = self.bytes.lock();

@@ -15,8 +15,8 @@ use crate::{
 };
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
-    let query =
-        |_| OttlaMirrorRequest { json: to_json(&Query { mirror: String::new(), action: Action::Describe }) };
+    let json = to_json(&Query { mirror: String::new(), action: Action::Describe });
+    let query = |_| OttlaMirrorRequest::default().with_json(json.clone().into());
     let answers = cluster::ask_all(request.client(), query, Some).await?;
     let mut mirrors = BTreeMap::<String, Status>::new();
     for answer in answers.all() {

@@ -14,7 +14,7 @@ use ottla_codec::messages::{
     DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest,
     ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, OttlaAlterMirrorRequest, OttlaConsoleResponse,
+    ListPartitionReassignmentsResponse, OttlaAlterMirrorRequest, OttlaAlterMirrorResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse, UnregisterBrokerRequest,
     UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
     UpdateFeaturesRequest, UpdateFeaturesResponse,
@@ -181,7 +181,7 @@ pub enum Answer {
     DeleteAcls(DeleteAclsResponse),
     AlterScramCredentials(AlterUserScramCredentialsResponse),
     AlterClientQuotas(AlterClientQuotasResponse),
-    AlterMirror(OttlaConsoleResponse),
+    AlterMirror(OttlaAlterMirrorResponse),
     CreateToken(CreateDelegationTokenResponse),
     RenewToken(RenewDelegationTokenResponse),
     ExpireToken(ExpireDelegationTokenResponse),
@@ -224,7 +224,7 @@ ottla_state_machine::asks! { Controller;
     ListPartitionReassignmentsRequest
         => Answer::ListPartitionReassignments(ListPartitionReassignmentsResponse),
         |it| Command::ListPartitionReassignments(it);
-    OttlaAlterMirrorRequest => Answer::AlterMirror(OttlaConsoleResponse), |it| Command::AlterMirror(it);
+    OttlaAlterMirrorRequest => Answer::AlterMirror(OttlaAlterMirrorResponse), |it| Command::AlterMirror(it);
     UnregisterBrokerRequest => Answer::UnregisterBroker(UnregisterBrokerResponse),
         |it| Command::UnregisterBroker(it);
     UnregisterControllerRequest => Answer::UnregisterController(UnregisterControllerResponse),

@@ -4,7 +4,8 @@ mod topics;
 
 use ottla_codec::{
     messages::{
-        CreateAclsRequest, OttlaAlterMirrorRequest, OttlaConsoleResponse, create_acls_request::AclCreation,
+        CreateAclsRequest, OttlaAlterMirrorRequest, OttlaAlterMirrorResponse,
+        create_acls_request::AclCreation,
     },
     persisted::metadata::{MetadataRecord, ProducerIdsRecord, RemoveAccessControlEntryRecord},
     text::wire,
@@ -46,14 +47,13 @@ fn outcome(code: i16, message: Option<&str>) -> Outcome {
 
 impl DecisionBuilder<'_, '_> {
     /// Makes the whole change, or none of it.
-    pub(crate) fn alter_mirror(&mut self, request: &OttlaAlterMirrorRequest) -> OttlaConsoleResponse {
+    pub(crate) fn alter_mirror(&mut self, request: &OttlaAlterMirrorRequest) -> OttlaAlterMirrorResponse {
         let altered = from_json(&request.json).map_err(refusal).and_then(|it| self.change_mirror(it));
-        let Err(error) = altered else { return OttlaConsoleResponse::default() };
+        let Err(error) = altered else { return OttlaAlterMirrorResponse::default() };
         self.facts.clear();
-        OttlaConsoleResponse {
-            error_code: error.code.0,
-            report: error.message.unwrap_or_default().into_owned().into(),
-        }
+        OttlaAlterMirrorResponse::default()
+            .with_error_code(error.code.0)
+            .with_error_message(error.message.unwrap_or_default().into_owned().into())
     }
 
     fn change_mirror(&mut self, Alteration { mirror: name, change }: Alteration) -> Outcome {

@@ -69,7 +69,7 @@ for_each_api!(dispatch);
 
 fuzz_target!(|data: &[u8]| {
     let [choice, version, body @ ..] = data else { return };
-    let api = &api::APIS[usize::from(*choice) % api::APIS.len()];
+    let api = api::all().cycle().nth(usize::from(*choice)).expect("there are APIs");
     let versions = i16::max(api.max - api.min + 1, 1);
     // The highest bit of the version byte chooses the response.
     let version_of = api.min + i16::from(version & 0x7f) % versions;

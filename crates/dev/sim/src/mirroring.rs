@@ -78,7 +78,7 @@ pub(crate) fn query(id: u64, action: &Action) -> Message {
 
 pub(crate) fn alteration(change: Change) -> Box<Command> {
     let json = to_json(&Alteration { mirror: MIRROR.to_owned(), change });
-    Box::new(Command::AlterMirror(OttlaAlterMirrorRequest { json }))
+    Box::new(Command::AlterMirror(OttlaAlterMirrorRequest::default().with_json(json.into())))
 }
 
 /// Adds the answers to a query to `status`. A missing one becomes a note.

@@ -2,7 +2,7 @@
 
 use futures::future::{BoxFuture, join_all};
 use ottla_client::{Client, Error, To};
-use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaConsoleResponse, OttlaMirrorRequest};
+use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaAlterMirrorResponse, OttlaMirrorRequest};
 use ottla_mirror_core::{Action, Query, Status};
 use ottla_mirror_state::{Alteration, Change, from_json, to_json};
 use ottla_types::{ErrorCode, NodeId};
@@ -20,7 +20,8 @@ pub fn ask<'a>(
     mirror: &str,
     action: Action,
 ) -> BoxFuture<'a, Vec<Answer>> {
-    let request = OttlaMirrorRequest { json: to_json(&Query { mirror: mirror.to_owned(), action }) };
+    let json = to_json(&Query { mirror: mirror.to_owned(), action });
+    let request = OttlaMirrorRequest::default().with_json(json.into());
     let answers = brokers.iter().map(|&id| {
         let request = request.clone();
         async move { (id, ask_one(client, id, request).await) }
@@ -30,7 +31,7 @@ pub fn ask<'a>(
 
 async fn ask_one(client: &Client, id: NodeId, request: OttlaMirrorRequest) -> Result<Vec<Status>, Error> {
     let (_, response) = client.once_in(0..=0, To::Node(id), |_| request).await?;
-    check(&response)?;
+    Error::check(response.error_code, str::from_utf8(&response.report).ok())?;
     from_json(&response.report).map_err(|text| Error::from_code(ErrorCode::INVALID_REQUEST, Some(&text)))
 }
 
@@ -45,11 +46,12 @@ pub async fn alter(client: &Client, mirror: &str, change: Change) -> Result<(), 
 }
 
 pub(crate) fn alteration(mirror: &str, change: Change) -> OttlaAlterMirrorRequest {
-    OttlaAlterMirrorRequest { json: to_json(&Alteration { mirror: mirror.to_owned(), change }) }
+    let json = to_json(&Alteration { mirror: mirror.to_owned(), change });
+    OttlaAlterMirrorRequest::default().with_json(json.into())
 }
 
-pub(crate) fn check(response: &OttlaConsoleResponse) -> Result<(), Error> {
-    Error::check(response.error_code, str::from_utf8(&response.report).ok())
+pub(crate) fn check(response: &OttlaAlterMirrorResponse) -> Result<(), Error> {
+    Error::check(response.error_code, str::from_utf8(&response.error_message).ok())
 }
 
 /// Returns the text of an error. The code of a refusal would tell nothing more.

@@ -30,6 +30,6 @@ impl Client {
         let peer = self.separate(&broker.address);
         let asked = peer.ask(0..=0, |_| OttlaNetworkRequest::default());
         let (_, answer) = timeout(VIEW_TIMEOUT, asked).await.ok()?.ok()?;
-        serde_json::from_slice(&answer.report).ok()
+        serde_json::from_slice(&answer.views).ok()
     }
 }

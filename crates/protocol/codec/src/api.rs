@@ -1,9 +1,10 @@
-//! The table of Kafka 4.4's APIs: keys, names, versions, header versions and listeners.
+//! The tables of Kafka 4.4's APIs and Ottla's private APIs: keys, names, versions, header versions and
+//! listeners.
 //!
-//! The table lists every version that has a format. A broker advertises only those that its handlers
+//! The tables list every version that has a format. A broker advertises only those that its handlers
 //! implement.
 
-pub use crate::generated::api_table::*;
+pub use crate::{generated::api_table::*, private::generated::api_table::*};
 
 /// A Kafka API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,10 +51,15 @@ impl Api {
     }
 }
 
-/// Returns the API with this key. It also finds Ottla's own APIs between nodes, which are not in [`APIS`].
+/// Returns Kafka's [`APIS`] and Ottla's [`PRIVATE_APIS`], by ascending key.
+pub fn all() -> impl Iterator<Item = &'static Api> + Clone {
+    APIS.iter().chain(PRIVATE_APIS)
+}
+
+/// Returns the API with this key, which may be a private one.
 pub fn by_key(key: i16) -> Option<&'static Api> {
-    if key >= crate::private::OTTLA_RAFT {
-        return crate::private::by_key(key);
+    if key >= OTTLA_RAFT {
+        return PRIVATE_APIS.iter().find(|api| api.key == key);
     }
     let index = *INDEX.get(usize::try_from(key).ok()?)?;
     APIS.get(usize::from(index))
@@ -75,7 +81,7 @@ mod tests {
 
     #[test]
     fn finds_exactly_the_apis_of_the_table() {
-        for api in APIS {
+        for api in all() {
             assert_eq!(by_key(api.key), Some(api));
         }
         // LeaderAndIsr, StopReplica, UpdateMetadata and ControlledShutdown were removed together with

@@ -30,7 +30,7 @@ pub use error::{DecodeError, EncodeError};
 pub use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
-pub use private::{OTTLA_RAFT, SAFE_CANCEL_TAG, undelete::Undelete};
+pub use private::{SAFE_CANCEL_TAG, undelete::Undelete};
 pub use varint::{get_varint, put_varint};
 
 /// A response with error codes.

@@ -100,7 +100,7 @@ fn bounded(what: &str, decode: Decode, key: i16, version: i16, body: Vec<u8>) ->
 }
 
 fn all_versions() -> impl Iterator<Item = (i16, i16)> {
-    api::APIS.iter().flat_map(|api| (api.min..=api.max).map(|version| (api.key, version)))
+    api::all().flat_map(|api| (api.min..=api.max).map(|version| (api.key, version)))
 }
 
 /// Calls `check` with every prefix of `body`, and with each byte replaced by values that matter for lengths.
@@ -136,7 +136,7 @@ fn accepts_valid_bodies() {
 #[test]
 fn limits_allocations_when_a_byte_of_a_request_changes() {
     let step = sized(16, 1);
-    for api in api::APIS {
+    for api in api::all() {
         let body = samples::request(api.key, api.max, Fill::All, &mut numbers(11)).expect("a sample");
         for at in 0..body.len() {
             for change in (1..=u8::MAX).skip(at % step).step_by(step) {

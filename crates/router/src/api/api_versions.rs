@@ -10,7 +10,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::{
-    OTTLA_RAFT, StrBytes, api,
+    StrBytes, api,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse,
         api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
@@ -90,7 +90,7 @@ impl Handler for ApiVersions {
         }
         let mut listed = self.listed();
         if &*request.client_software_name != "ottla" {
-            listed.retain(|one| one.api_key < OTTLA_RAFT);
+            listed.retain(|one| one.api_key < api::OTTLA_RAFT);
         }
         let mut response = ApiVersionsResponse::default().with_api_keys(listed);
         if let Some(padding) = request.unknown_tagged_fields.get(&STANDING_TAG)

@@ -44,7 +44,7 @@ pub(crate) const FORWARDED: [i16; 21] = [
     api::DESCRIBE_QUORUM,
     api::UPDATE_FEATURES,
     api::UNREGISTER_BROKER,
-    <ottla_codec::messages::OttlaAlterMirrorRequest as ottla_codec::Request>::KEY,
+    api::OTTLA_ALTER_MIRROR,
     api::ADD_RAFT_VOTER,
     api::REMOVE_RAFT_VOTER,
 ];

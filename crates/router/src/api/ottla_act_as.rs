@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, ops::RangeInclusive, sync::Arc};
 
-use ottla_codec::messages::{OttlaActAsRequest, OttlaConsoleResponse};
+use ottla_codec::messages::{OttlaActAsRequest, OttlaActAsResponse};
 use ottla_metadata::ImageCell;
 use ottla_security_core::{
     Principal,
@@ -32,13 +32,13 @@ pub(crate) struct ConsoleUser {
     pub(crate) node: Relay,
 }
 
-pub(super) fn answer(code: ErrorCode) -> OttlaConsoleResponse {
-    OttlaConsoleResponse { error_code: code.0, ..OttlaConsoleResponse::default() }
+fn answer(code: ErrorCode) -> OttlaActAsResponse {
+    OttlaActAsResponse::default().with_error_code(code.0)
 }
 
 impl Handler for OttlaActAs {
     type Request = OttlaActAsRequest;
-    type Response = OttlaConsoleResponse;
+    type Response = OttlaActAsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 

@@ -4,10 +4,10 @@
 
 use std::ops::RangeInclusive;
 
-use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaConsoleResponse};
+use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaAlterMirrorResponse};
 use ottla_types::{ApiError, ErrorCode};
 
-use super::ottla_mirror::{MAX_JSON, refusal};
+use super::ottla_mirror::MAX_JSON;
 use crate::{
     RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController},
@@ -16,8 +16,9 @@ use crate::{
 pub(crate) type OttlaAlterMirror = OnController<OttlaAlterMirrorRequest>;
 
 impl ControllerRequest for OttlaAlterMirrorRequest {
-    fn refuse(&self, _: i16, error: &ApiError) -> OttlaConsoleResponse {
-        refusal(error.code, error.message.as_deref().unwrap_or_default())
+    fn refuse(&self, _: i16, error: &ApiError) -> OttlaAlterMirrorResponse {
+        let message = error.message.as_deref().unwrap_or_default().to_owned();
+        OttlaAlterMirrorResponse::default().with_error_code(error.code.0).with_error_message(message.into())
     }
 }
 

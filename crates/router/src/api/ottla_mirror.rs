@@ -5,9 +5,8 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_codec::messages::{OttlaConsoleResponse, OttlaMirrorRequest};
+use ottla_codec::messages::{OttlaMirrorRequest, OttlaMirrorResponse};
 use ottla_mirror_core::{Action, Note, Query, Status};
 use ottla_mirror_state::{from_json, to_json};
 use ottla_security_core::acl::{Operation, Resource};
@@ -25,7 +24,7 @@ pub(crate) struct OttlaMirror(pub(crate) MirrorQueries);
 
 impl Handler for OttlaMirror {
     type Request = OttlaMirrorRequest;
-    type Response = OttlaConsoleResponse;
+    type Response = OttlaMirrorResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -49,7 +48,7 @@ impl Handler for OttlaMirror {
             match answer.await {
                 Ok(mut mirrors) => {
                     mirrors.iter_mut().for_each(|status| hide(&ctx, status));
-                    OttlaConsoleResponse { error_code: 0, report: to_json(&mirrors) }
+                    OttlaMirrorResponse::default().with_report(to_json(&mirrors))
                 }
                 Err(text) => refusal(ErrorCode::INVALID_REQUEST, &text),
             }
@@ -72,6 +71,6 @@ fn hide(ctx: &RequestContext, status: &mut Status) {
     }
 }
 
-pub(super) fn refusal(code: ErrorCode, text: &str) -> OttlaConsoleResponse {
-    OttlaConsoleResponse { error_code: code.0, report: Bytes::copy_from_slice(text.as_bytes()) }
+fn refusal(code: ErrorCode, text: &str) -> OttlaMirrorResponse {
+    OttlaMirrorResponse::default().with_error_code(code.0).with_report(text.to_owned().into())
 }

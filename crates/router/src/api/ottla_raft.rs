@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{OttlaRaftRequest, OttlaRaftResponse};
-use ottla_membership::quorum::transport::{DIRECTORY_TAG, Sender, deliver};
+use ottla_membership::quorum::transport::{Sender, deliver};
 use ottla_raft::RejectedSender;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId, WarnOnce, warn_once};
@@ -90,8 +90,7 @@ impl Handler for OttlaRaft {
         let mut code = self.check(&request, ctx);
         let mut response = OttlaRaftResponse::default();
         if code == ErrorCode::NONE {
-            let own = self.quorum.directory_id();
-            response.unknown_tagged_fields.insert(DIRECTORY_TAG, own.as_bytes().to_vec().into());
+            response.directory_id = self.quorum.directory_id();
             if deliver(&*self.quorum, ctx.connection, &request) == Err(RejectedSender::DuplicateNodeId) {
                 let directory = request.from_directory_id;
                 warn_once!(

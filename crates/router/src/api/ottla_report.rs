@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_codec::{
     EncodeError, ErrorCodes, encode_response,
-    messages::{OttlaConsoleResponse, OttlaReportRequest},
+    messages::{OttlaReportRequest, OttlaReportResponse},
 };
 use ottla_net::Frame;
 use ottla_report::{
@@ -20,7 +20,6 @@ use ottla_security_core::acl::{Operation, Resource};
 use ottla_service::TaskThread;
 use ottla_types::ErrorCode;
 
-use super::ottla_act_as::answer;
 use crate::{Authorization, Handler, IntoFrame, Reply, RequestContext, Throttled};
 
 /// Number of probes from which a report counts as large.
@@ -62,7 +61,11 @@ impl Throttled for ReportReply {
 impl IntoFrame for ReportReply {
     fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         match self {
-            Self::Refused(code) => answer(code).into_frame(key, version, correlation_id),
+            Self::Refused(code) => OttlaReportResponse::default().with_error_code(code.0).into_frame(
+                key,
+                version,
+                correlation_id,
+            ),
             Self::Encoded(frame) => Ok(frame.into()),
         }
     }
@@ -100,7 +103,7 @@ impl Handler for OttlaReport {
             hide_producers(&ctx, &probes, &mut report);
             let json = serde_json::to_vec(&report).ok()?;
             drop(report);
-            let response = OttlaConsoleResponse { error_code: 0, report: json.into() };
+            let response = OttlaReportResponse::default().with_report(json.into());
             encode_response(ctx.api_key, ctx.api_version, ctx.correlation_id, &response).ok()
         };
         let reply = Reply::later(async move {

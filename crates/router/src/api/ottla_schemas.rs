@@ -71,10 +71,11 @@ impl OttlaSchemas {
     /// Returns the response to a request of a sender that has the permission.
     pub fn answer(self, request: OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> {
         let answer = async move {
-            if request.action == SchemasAction::Append {
+            let action = SchemasAction::of(&request).ok_or(ErrorCode::INVALID_REQUEST)?;
+            if action == SchemasAction::Append {
                 self.replicas.claim_schemas(CLAIM_MS);
             }
-            match request.action {
+            match action {
                 SchemasAction::Append if request.batch.is_empty() => Ok(OttlaSchemasResponse::default()),
                 SchemasAction::Read => read(&self.replica(&request)?, &request).await,
                 SchemasAction::FindEnd => self.find_end(&*self.replica(&request)?),

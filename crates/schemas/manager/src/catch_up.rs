@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
+use ottla_codec::messages::SchemasAction;
 use ottla_types::Offset;
 use tokio::{
     sync::{Notify, watch},
@@ -68,7 +68,7 @@ impl Service {
         loop {
             let number = self.rounds.begin().await;
             let place = self.place();
-            let request = OttlaSchemasRequest { action: SchemasAction::FindEnd, ..Default::default() };
+            let request = SchemasAction::FindEnd.request();
             let result = match self.ask_leader(place, request).await {
                 Ok(response) => self.reach(place, response.end).await,
                 Err(failure) => Err(failure.reason),

@@ -40,7 +40,7 @@ impl Position {
     const START: Self = Self { next: 0, epoch: -1 };
 
     pub(crate) fn request(self, action: SchemasAction) -> OttlaSchemasRequest {
-        OttlaSchemasRequest { action, offset: self.next, last_epoch: self.epoch, ..Default::default() }
+        action.request().with_offset(self.next).with_last_epoch(self.epoch)
     }
 }
 

@@ -88,7 +88,7 @@ impl Service {
             let reason = format!("The topic {TOPIC} {state}. Start all brokers, and read their logs");
             return Err(Failure { code: Some(ErrorCode::LEADER_NOT_AVAILABLE), end: 0, reason });
         }
-        let is_append = request.action == SchemasAction::Append;
+        let is_append = SchemasAction::of(&request) == Some(SchemasAction::Append);
         let replaced = async {
             self.moved_from(place).await;
             if is_append {
@@ -108,11 +108,11 @@ impl Service {
         broker: NodeId,
         request: OttlaSchemasRequest,
     ) -> Result<OttlaSchemasResponse, Failure> {
-        let (client, left) = match request.action {
-            SchemasAction::Read => (&self.link.reads, LONG_TIMEOUT),
-            SchemasAction::FindEnd => (&self.link.ends, QUICK_TIMEOUT),
-            SchemasAction::Append => (&self.link.writes, LONG_TIMEOUT),
-            SchemasAction::CheckGroup => (&self.link.writes, QUICK_TIMEOUT),
+        let (client, left) = match SchemasAction::of(&request) {
+            Some(SchemasAction::Read) => (&self.link.reads, LONG_TIMEOUT),
+            Some(SchemasAction::FindEnd) => (&self.link.ends, QUICK_TIMEOUT),
+            Some(SchemasAction::Append) => (&self.link.writes, LONG_TIMEOUT),
+            Some(SchemasAction::CheckGroup) | None => (&self.link.writes, QUICK_TIMEOUT),
         };
         let response = if broker == self.parts.replicas.node() {
             (self.parts.ask_here)(request).await

@@ -120,7 +120,7 @@ impl Service {
         let (_, coordinator) = image
             .coordinator_of(OFFSETS_TOPIC, GROUP)
             .ok_or_else(|| unknown("Its partition of __consumer_offsets has no leader. Start all brokers"))?;
-        let request = OttlaSchemasRequest { action: SchemasAction::CheckGroup, ..Default::default() };
+        let request = SchemasAction::CheckGroup.request();
         match self.ask(coordinator, request).await {
             Ok(_) => Ok(()),
             Err(failure) if failure.code == Some(ErrorCode::NON_EMPTY_GROUP) => {
@@ -157,8 +157,7 @@ impl Service {
     async fn claim_topic(&self) {
         loop {
             let place = self.place();
-            let claim =
-                OttlaSchemasRequest { action: SchemasAction::Append, offset: -1, ..Default::default() };
+            let claim = SchemasAction::Append.request().with_offset(-1);
             // The reads report a leader that does not answer.
             let _ = self.ask_leader(place, claim).await;
             let _ = timeout(CLAIM_PAUSE, self.moved_from(place)).await;

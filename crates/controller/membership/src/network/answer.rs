@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
-use ottla_codec::messages::{OttlaConsoleResponse, OttlaNetworkRequest};
+use ottla_codec::messages::{OttlaNetworkRequest, OttlaNetworkResponse};
 use ottla_net::peer::{PeerId, PeerState};
 use ottla_report::network::{NodeView, Unreachable};
 use ottla_types::Clock as _;
@@ -18,20 +18,17 @@ const MAX_UNREACHABLE: usize = 1000;
 
 impl NetworkWatch {
     /// Answers a request that the caller has authorized.
-    pub fn answer(self: Arc<Self>, request: OttlaNetworkRequest) -> BoxFuture<'static, OttlaConsoleResponse> {
+    pub fn answer(self: Arc<Self>, request: OttlaNetworkRequest) -> BoxFuture<'static, OttlaNetworkResponse> {
         Box::pin(async move {
             let mut views = vec![self.view()];
-            if request.node_id.is_none() {
+            if request.node_id < 0 {
                 // Operators usually reach only the brokers.
                 let controllers = self.other_controllers();
                 let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one)));
                 let answers = join_all(asked).await;
                 views.extend(answers.into_iter().filter_map(|answer| Some(answer.ok()?.ok()??.0)));
             }
-            OttlaConsoleResponse {
-                error_code: 0,
-                report: serde_json::to_vec(&views).unwrap_or_default().into(),
-            }
+            OttlaNetworkResponse::default().with_views(serde_json::to_vec(&views).unwrap_or_default().into())
         })
     }
 

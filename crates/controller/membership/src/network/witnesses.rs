@@ -100,10 +100,10 @@ impl NetworkWatch {
         let request = |_| {
             // The connection is open now, so its setup is no part of the round trip.
             sent = self.parts.clock.ticks();
-            OttlaNetworkRequest { node_id: Some(self.parts.config.node_id) }
+            OttlaNetworkRequest::default().with_node_id(self.parts.config.node_id)
         };
         let (_, answer) = witness.peer.ask(0..=0, request).await?;
-        let view = serde_json::from_slice::<[NodeView; 1]>(&answer.report).ok();
+        let view = serde_json::from_slice::<[NodeView; 1]>(&answer.views).ok();
         Ok(view.filter(|[view]| view.id == witness.id.node()).map(|[view]| (view, sent)))
     }
 

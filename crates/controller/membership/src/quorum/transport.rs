@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_codec::{
-    messages::{OttlaRaftEndpoint, OttlaRaftRequest},
+    messages::{OttlaRaftRequest, ottla_raft_request::OttlaRaftEndpoint},
     text::wire,
 };
 use ottla_controller_core::Controller;
@@ -40,9 +40,6 @@ mod backlog;
 mod inbound;
 mod poll;
 mod route;
-
-/// Tag of the field in an OttlaRaft response that has the directory id of the answering controller.
-pub const DIRECTORY_TAG: i32 = 0;
 
 /// Identity that this controller sends to the others.
 #[derive(Clone)]
@@ -82,7 +79,7 @@ impl Identity {
             to,
             endpoints: self.endpoints.iter().map(endpoint).collect(),
             messages,
-            sender_raft_id: raft_id,
+            sender_raft_id: raft_id.cast_signed(),
             ..OttlaRaftRequest::default()
         }
     }

@@ -1,9 +1,10 @@
-//! Generates modules of the protocol crate from Kafka's message schemas.
+//! Generates modules of the codec from message schemas in Kafka's JSON format.
 //!
-//! The schemas are Kafka's own JSON files, from a directory outside of the repository. Only the generated
-//! Rust code is committed.
+//! Kafka's own schemas come from a directory outside of the repository, so only their generated Rust code is
+//! committed. The schemas of Ottla's private APIs are in the repository. Their code goes to a directory of
+//! its own, so that it can be regenerated and checked without Kafka's jars.
 //!
-//! - `schema` reads the schemas, and `plan` chooses the output for each.
+//! - `schema` reads the schemas. `plan` chooses the output for Kafka's, and `private` for Ottla's.
 //! - `structs` writes the types, and `records` the enums of persisted records.
 //! - `shapes` writes the tables of the guard, and `tables` the table of APIs.
 //! - `errors` writes functions that list the error codes in a response.
@@ -12,6 +13,7 @@ mod errors;
 mod names;
 mod output;
 mod plan;
+mod private;
 mod records;
 mod schema;
 mod shapes;
@@ -22,13 +24,30 @@ use std::path::Path;
 
 use anyhow::Result;
 
-/// Generates all files below `<protocol>/src/generated`. With `check`, compares instead of writing.
+use output::Output;
+use schema::Schemas;
+
+/// Generates the private APIs in `<codec>/src/private/generated`. If `kafka` names a directory with Kafka's
+/// schemas, also generates `<codec>/src/generated`. With `check`, compares instead of writing.
 ///
 /// # Errors
 /// Returns an error if a schema is missing or invalid, rustfmt cannot be run, or `check` finds a difference.
-pub fn run(schemas: &Path, protocol: &Path, check: bool) -> Result<()> {
-    let schemas = schema::Schemas::load(schemas)?;
-    let mut out = output::Output::default();
-    plan::generate(&schemas, &mut out)?;
-    out.finish(&protocol.join("src/generated"), check)
+pub fn run(kafka: Option<&Path>, codec: &Path, check: bool) -> Result<()> {
+    let mut out = Output::new("the schemas in crates/protocol/codec/schemas");
+    private::generate(&Schemas::load(&codec.join("schemas"))?, &mut out)?;
+    out.finish(&codec.join("src/private/generated"), check)?;
+    let Some(kafka) = kafka else { return Ok(()) };
+    let mut out = Output::new("Kafka's message schemas");
+    plan::generate(&Schemas::load(kafka)?, &mut out)?;
+    out.finish(&codec.join("src/generated"), check)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_private_messages_match_their_schemas() {
+        run(None, &Path::new(env!("CARGO_MANIFEST_DIR")).join("../../protocol/codec"), true).unwrap();
+    }
 }

@@ -1,10 +1,9 @@
-//! Chooses the output for each schema.
+//! Chooses the output for each of Kafka's schemas.
 
 use std::fmt::Write as _;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use super::names::snake;
 use super::output::Output;
 use super::schema::{Message, Schemas};
 use super::{errors, records, shapes, structs, tables};
@@ -82,7 +81,8 @@ pub(crate) fn generate(schemas: &Schemas, out: &mut Output) -> Result<()> {
 
     let requests = schemas.of_kind("request")?;
     let responses = schemas.of_kind("response")?;
-    out.file("api_table.rs", "The API keys of Apache Kafka 4.4.", &tables::apis(&requests, &responses)?);
+    let table = tables::apis("APIS", "Every API with a version", &requests, &responses)?;
+    out.file("api_table.rs", "The API keys of Apache Kafka 4.4.", &(table + &tables::index(&requests)));
     out.file("errors.rs", "The error codes in responses.", &errors::generate(&responses)?);
     shapes::generate(&requests, &responses, out)?;
     lists(schemas, &requests, out)?;
@@ -119,11 +119,7 @@ fn lists(
     requests: &std::collections::BTreeMap<i16, &Message>,
     out: &mut Output,
 ) -> Result<()> {
-    let mut apis = String::new();
-    for (key, request) in requests {
-        let name = request.name.strip_suffix("Request").context("the name does not end in Request")?;
-        writeln!(apis, "{key} => {name}Request, {name}Response;")?;
-    }
+    let apis = tables::macro_rows(requests)?;
     let mut records = String::new();
     let mut of_records = Vec::new();
     for (module, name) in persisted(schemas)? {
@@ -132,8 +128,10 @@ fn lists(
     }
     of_records.extend(schemas.list(EMBEDDED)?);
     let body = format!(
-        "/// Expands `$each!` with `key => request type, response type;` of every API.\n#[macro_export]\n\
-         macro_rules! for_each_api {{\n($each:ident) => {{\n$each! {{\n{apis}}}\n}};\n}}\n\n\
+        "/// Expands `$each!` with `key => request type, response type;` of every API, \
+         private ones included.\n\
+         #[macro_export]\nmacro_rules! for_each_api {{\n\
+         ($each:ident) => {{\n$crate::with_private_apis! {{\n$each;\n{apis}}}\n}};\n}}\n\n\
          /// Calls `$each!` with a list of `module::type;` for every persisted record.\n#[macro_export]\n\
          macro_rules! for_each_record {{\n($each:ident) => {{\n$each! {{\n{records}}}\n}};\n}}\n"
     );
@@ -154,16 +152,9 @@ fn coordinator(schemas: &Schemas, out: &mut Output, module: &str, topic: &str, n
 /// Generates a module per message below `module`, and a `module/mod.rs` that exports them again. `more` is
 /// added at its end.
 fn group(out: &mut Output, module: &str, about: &str, messages: &[&Message], more: &str) -> Result<()> {
-    let newtypes = module == "messages";
     // Named modules and types take precedence over those of the glob import.
-    let mut head = if newtypes { "pub use kafka_protocol::messages::*;\n\n" } else { "" }.to_owned();
-    for message in messages {
-        let name = snake(&message.name);
-        writeln!(head, "pub mod {name};\npub use {name}::{};\n", message.name)?;
-        let body = structs::module(message, newtypes).with_context(|| format!("in {}", message.name))?;
-        let about = structs::about(message);
-        out.file(format!("{module}/{name}.rs"), &about, &body);
-    }
-    out.file(format!("{module}/mod.rs"), about, &(head + more));
+    let glob = if module == "messages" { "pub use kafka_protocol::messages::*;\n\n" } else { "" };
+    let modules = structs::modules(out, module, messages)?;
+    out.file(format!("{module}/mod.rs"), about, &format!("{glob}{modules}{more}"));
     Ok(())
 }

@@ -10,12 +10,32 @@ use super::output::Output;
 use super::schema::{Field, Message, Type};
 use super::tables::first;
 
-/// Generates one module per API, and two functions that find a format by its key.
+/// Generates the formats of Kafka's APIs, and two functions that find the format of any API by its key.
 pub(crate) fn generate(
     requests: &BTreeMap<i16, &Message>,
     responses: &BTreeMap<i16, &Message>,
     out: &mut Output,
 ) -> Result<()> {
+    let lookup = apis(requests, responses, "crate::private::generated::shapes::both(key)", out)?;
+    let body = format!(
+        "{lookup}\nmod records;\npub(crate) use records::record;\n\n\
+         /// Returns the format of a request.\n\
+         pub(crate) fn request(key: i16) -> Option<&'static MessageShape> {{\nboth(key).map(|both| both.0)\n}}\n\n\
+         /// Returns the format of a response.\n\
+         pub(crate) fn response(key: i16) -> Option<&'static MessageShape> {{\nboth(key).map(|both| both.1)\n}}\n"
+    );
+    out.file("shapes/mod.rs", "The formats of all requests and responses.", &body);
+    Ok(())
+}
+
+/// Generates one module per API. Returns their declarations and a function `both`, which finds the formats by
+/// key and evaluates the expression `otherwise` for other keys.
+pub(crate) fn apis(
+    requests: &BTreeMap<i16, &Message>,
+    responses: &BTreeMap<i16, &Message>,
+    otherwise: &str,
+    out: &mut Output,
+) -> Result<String> {
     let mut modules = String::new();
     let mut rows = String::new();
     for (key, request) in requests {
@@ -31,18 +51,12 @@ pub(crate) fn generate(
         writeln!(modules, "mod {module};")?;
         writeln!(rows, "{key} => Some((&{module}::REQUEST, &{module}::RESPONSE)),")?;
     }
-    let body = format!(
-        "use crate::guard::MessageShape;\n\n{modules}mod records;\npub(crate) use records::record;\n\n\
+    Ok(format!(
+        "use crate::guard::MessageShape;\n\n{modules}\n\
          /// Returns the formats of the request and the response of an API.\n\
-         fn both(key: i16) -> Option<(&'static MessageShape, &'static MessageShape)> {{\n\
-         match key {{\n{rows}_ => None,\n}}\n}}\n\n\
-         /// Returns the format of a request.\n\
-         pub(crate) fn request(key: i16) -> Option<&'static MessageShape> {{\nboth(key).map(|both| both.0)\n}}\n\n\
-         /// Returns the format of a response.\n\
-         pub(crate) fn response(key: i16) -> Option<&'static MessageShape> {{\nboth(key).map(|both| both.1)\n}}\n"
-    );
-    out.file("shapes/mod.rs", "The formats of all requests and responses.", &body);
-    Ok(())
+         pub(crate) fn both(key: i16) -> Option<(&'static MessageShape, &'static MessageShape)> {{\n\
+         match key {{\n{rows}_ => {otherwise},\n}}\n}}\n"
+    ))
 }
 
 /// Generates the formats of persisted records, with the names and meanings that their fields have in JSON.

@@ -8,14 +8,15 @@ use anyhow::{Context, Result, ensure};
 use super::names::{Versions, screaming};
 use super::schema::Message;
 
-/// Returns constants for the keys, the table, and an index from keys to rows.
+/// Returns constants for the keys, and a static named `table` whose documentation begins with `about`.
 pub(crate) fn apis(
+    table: &str,
+    about: &str,
     requests: &BTreeMap<i16, &Message>,
     responses: &BTreeMap<i16, &Message>,
 ) -> Result<String> {
     let mut keys = String::from("use crate::api::Api;\n\n");
-    let mut rows =
-        String::from("/// Every API with a version, by ascending key.\npub static APIS: &[Api] = &[\n");
+    let mut rows = format!("/// {about}, by ascending key.\npub static {table}: &[Api] = &[\n");
     for (key, request) in requests {
         let response = responses.get(key).with_context(|| format!("no response of key {key}"))?;
         let name = request.name.strip_suffix("Request").context("the name does not end in Request")?;
@@ -36,14 +37,28 @@ pub(crate) fn apis(
             first(request.flexible),
         )?;
     }
-    rows.push_str("];\n");
+    Ok(format!("{keys}\n{rows}];\n"))
+}
+
+/// Returns an index from the keys of Kafka's APIs to their rows.
+pub(crate) fn index(requests: &BTreeMap<i16, &Message>) -> String {
     let last = requests.keys().last().copied().unwrap_or(-1);
     let places: Vec<_> =
         (0..=last).map(|key| requests.keys().position(|k| *k == key).unwrap_or(255)).collect();
-    Ok(format!(
-        "{keys}\n{rows}\n/// Key to place in [`APIS`]; 255 where no API has the key any more.\n\
+    format!(
+        "\n/// Key to place in [`APIS`]; 255 where no API has the key any more.\n\
          pub(crate) static INDEX: &[u8] = &{places:?};\n"
-    ))
+    )
+}
+
+/// Returns a line `key => request type, response type;` for each API, as `for_each_api!` passes them on.
+pub(crate) fn macro_rows(requests: &BTreeMap<i16, &Message>) -> Result<String> {
+    let mut rows = String::new();
+    for (key, request) in requests {
+        let name = request.name.strip_suffix("Request").context("the name does not end in Request")?;
+        writeln!(rows, "{key} => {name}Request, {name}Response;")?;
+    }
+    Ok(rows)
 }
 
 /// Returns the first version of a range as Rust code, or [`i16::MAX`] if the range is empty.

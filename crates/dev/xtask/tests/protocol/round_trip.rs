@@ -122,7 +122,7 @@ against_kafka_protocol! {
 }
 
 fn every_message(fill: Fill, random: &mut dyn FnMut() -> u32) {
-    for api in api::APIS {
+    for api in api::all() {
         for version in api.min..=api.max {
             let request = samples::request(api.key, version, fill, random).expect("a sample");
             let response = samples::response(api.key, version, fill, random).expect("a sample");

@@ -18,7 +18,7 @@ mod walk;
 pub use corrections::Corrections;
 pub(crate) use shape::{Field, FieldType, MessageShape, Shape};
 
-use crate::{generated::shapes, private};
+use crate::generated::shapes;
 use walk::Walk;
 
 /// Limits for the contents of a body.
@@ -117,7 +117,7 @@ pub enum BodyError {
 /// Returns an error if the body is truncated, has larger lengths than its bytes can hold or exceeds `limits`.
 /// The same is true for an unknown API or version.
 pub fn check(key: i16, version: i16, body: &[u8], limits: &Limits) -> Result<Corrections, GuardError> {
-    run(shapes::request(key).or_else(|| private::request_shape(key)), key, version, body, limits)
+    run(shapes::request(key), key, version, body, limits)
 }
 
 /// Checks the body of a response of API `key` in `version`, as [`check`] does for requests.
@@ -130,7 +130,7 @@ pub fn check_response(
     body: &[u8],
     limits: &Limits,
 ) -> Result<Corrections, GuardError> {
-    run(shapes::response(key).or_else(|| private::response_shape(key)), key, version, body, limits)
+    run(shapes::response(key), key, version, body, limits)
 }
 
 fn run(

@@ -7,10 +7,11 @@ use ottla_codec::{
     HeaderVersion, Message, Request, StrBytes, api, encode_request,
     messages::{
         DescribeGroupsRequest, HeartbeatRequest, LeaveGroupRequest, ListOffsetsRequest, MetadataRequest,
-        OttlaRaftEndpoint, OttlaRaftRequest, SyncGroupRequest,
+        OttlaRaftRequest, SyncGroupRequest,
         leave_group_request::MemberIdentity,
         list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
         metadata_request::MetadataRequestTopic,
+        ottla_raft_request::OttlaRaftEndpoint,
         sync_group_request::SyncGroupRequestAssignment,
     },
     samples::{self, Fill},
@@ -296,7 +297,7 @@ fn of_raft() -> Vec<Vec<u8>> {
             to: -1,
             endpoints: vec![endpoint],
             messages: vec![Bytes::from_static(&[8, 5, 16, 1, 24, 2, 32, 1])],
-            sender_raft_id: u64::from(from.unsigned_abs()),
+            sender_raft_id: from.into(),
             ..OttlaRaftRequest::default()
         });
     }

@@ -271,7 +271,7 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
             line("", it.error_code, it.error_message.as_ref(), String::new());
         }),
         Answer::AlterMirror(it) => {
-            line("", it.error_code, None, String::from_utf8_lossy(&it.report).into_owned());
+            line("", it.error_code, None, String::from_utf8_lossy(&it.error_message).into_owned());
         }
         Answer::CreateToken(it) => {
             line(&it.principal_name, it.error_code, None, format!("expires={}", it.expiry_timestamp_ms));

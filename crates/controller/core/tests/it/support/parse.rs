@@ -62,8 +62,8 @@ pub(crate) fn parse_command(
         "mirror" => {
             // Scripts write JSON with single quotes.
             let change = args.next_pos().ok_or("a change is missing")?.replace('\'', "\"");
-            let json = format!(r#"{{"mirror":"m","change":{change}}}"#).into();
-            Command::AlterMirror(OttlaAlterMirrorRequest { json })
+            let json = bytes::Bytes::from(format!(r#"{{"mirror":"m","change":{change}}}"#));
+            Command::AlterMirror(OttlaAlterMirrorRequest::default().with_json(json.into()))
         }
         "balance" => Command::Balance,
         "elect" => elect(args)?,

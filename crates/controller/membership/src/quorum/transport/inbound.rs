@@ -33,5 +33,5 @@ pub fn deliver(
     if messages.len() != request.messages.len() {
         debug!("Controller {} sent messages that cannot be read", request.from);
     }
-    quorum.deliver(connection, sender, request.sender_raft_id, messages)
+    quorum.deliver(connection, sender, request.sender_raft_id.cast_unsigned(), messages)
 }

@@ -7,7 +7,7 @@ use std::{sync::Weak, time::Duration};
 
 use bytes::Bytes;
 use ottla_codec::{
-    Encodable, OTTLA_RAFT, decode,
+    Encodable, api, decode,
     messages::{OttlaRaftRequest, OttlaRaftResponse},
 };
 use ottla_controller_core::Controller;
@@ -40,7 +40,7 @@ impl Sender {
     /// Notes a request that the quorum has accepted. The response to a poll gets the waiting messages.
     pub fn accepted(&self, request: &OttlaRaftRequest, response: &mut OttlaRaftResponse) {
         let Self(sender) = self;
-        let from = request.sender_raft_id;
+        let from = request.sender_raft_id.cast_unsigned();
         let names =
             [Uuid::nil(), request.from_directory_id].map(|directory| raft_id(request.from, directory));
         if !names.contains(&from) {
@@ -93,7 +93,7 @@ impl Inner {
         if self.leader().is_none() {
             *self.heard.lock() = Some(Heard { raft_id: leader, poll_from: Instant::now() });
         }
-        let request = decode::<OttlaRaftRequest>(OTTLA_RAFT, 0, &mut field).ok().filter(|request| {
+        let request = decode::<OttlaRaftRequest>(api::OTTLA_RAFT, 0, &mut field).ok().filter(|request| {
             *request.cluster_id == *self.identity.cluster_id
                 && Some(request.from) == node_of(leader)
                 && request.to == self.identity.node_id

@@ -18,7 +18,7 @@ use tracing::debug;
 use uuid::Uuid;
 
 use super::{
-    DIRECTORY_TAG, Inner,
+    Inner,
     backlog::{Backlog, Lane, is_snapshot, payload},
     explain,
     poll::POLL_TAG,
@@ -172,11 +172,10 @@ impl Member {
             peer.refused();
         }
         if let Some(quorum) = sender.quorum.get()
-            && let Some(field) = answer.unknown_tagged_fields.get(&DIRECTORY_TAG)
-            && let Ok(directory) = Uuid::from_slice(field)
+            && !answer.directory_id.is_nil()
         {
-            *self.directory.lock() = Some(directory);
-            quorum.answered(self.raft_id, directory);
+            *self.directory.lock() = Some(answer.directory_id);
+            quorum.answered(self.raft_id, answer.directory_id);
         }
         if is_poll && let Some(field) = answer.unknown_tagged_fields.remove(&POLL_TAG) {
             sender.deliver_polled(self.raft_id, field);

@@ -6,20 +6,34 @@ mod write;
 
 use std::fmt::Write as _;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use super::names::{Versions, field as field_name};
+use super::names::{Versions, field as field_name, snake};
+use super::output::Output;
 use super::schema::{Field, Message, Struct};
 use scope::{Scope, floats};
 
+/// Generates a module per message below `directory`. Returns the lines that declare and export them.
+pub(crate) fn modules(out: &mut Output, directory: &str, messages: &[&Message]) -> Result<String> {
+    let newtypes = directory == "messages";
+    let mut lines = String::new();
+    for message in messages {
+        let name = snake(&message.name);
+        writeln!(lines, "pub mod {name};\npub use {name}::{};\n", message.name)?;
+        let body = module(message, newtypes).with_context(|| format!("in {}", message.name))?;
+        out.file(format!("{directory}/{name}.rs"), &about(message), &body);
+    }
+    Ok(lines)
+}
+
 /// Returns the first line of a module's documentation.
-pub(crate) fn about(message: &Message) -> String {
+fn about(message: &Message) -> String {
     let key = message.api_key.map(|key| format!(" (key {key})")).unwrap_or_default();
     format!("{}{key}, versions {}.", message.name, message.versions.show())
 }
 
 /// Returns the module of a message.
-pub(crate) fn module(message: &Message, newtypes: bool) -> Result<String> {
+fn module(message: &Message, newtypes: bool) -> Result<String> {
     let mut body = String::new();
     for nested in &message.structs {
         let Struct { name, versions, fields } = nested;
@@ -50,10 +64,11 @@ fn uses(body: &str) -> String {
     if has(": Uuid") || has("<Uuid>") {
         out.push_str("use uuid::Uuid;\n");
     }
-    let entities: Vec<_> = ["BrokerId", "GroupId", "ProducerId", "TopicName", "TransactionalId"]
-        .into_iter()
-        .filter(|name| has(&format!(": {name}")) || has(&format!("<{name}>")))
-        .collect();
+    let entities: Vec<_> =
+        ["BrokerId", "GroupId", "ProducerId", "SecretBytes", "TopicName", "TransactionalId"]
+            .into_iter()
+            .filter(|name| has(&format!(": {name}")) || has(&format!("<{name}>")))
+            .collect();
     if !entities.is_empty() {
         write!(out, "\nuse crate::messages::{{{}}};", entities.join(", ")).expect("a string takes all");
     }

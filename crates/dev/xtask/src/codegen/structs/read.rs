@@ -126,7 +126,7 @@ fn get(scope: &Scope<'_>, field: &Field) -> Result<String> {
         Type::Bytes if null => {
             format!("wire::get_nullable_bytes(buf, {flexible}, {nullable})?")
         }
-        Type::Bytes => format!("wire::get_bytes(buf, {flexible})?"),
+        Type::Bytes => format!("wire::get_bytes(buf, {flexible})?{into}"),
         Type::Scalar(rust, _) => format!("wire::get_{}(buf)?{into}", rust.to_lowercase()),
     })
 }

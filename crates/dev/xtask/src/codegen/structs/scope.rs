@@ -80,6 +80,8 @@ impl Scope<'_> {
             Some("brokerId") => Some("BrokerId"),
             Some("groupId") => Some("GroupId"),
             Some("producerId") => Some("ProducerId"),
+            // Only private schemas have this entity.
+            Some("secret") => Some("SecretBytes"),
             Some("topicName") => Some("TopicName"),
             Some("transactionalId") => Some("TransactionalId"),
             Some(other) => bail!("unknown entity {other}"),

@@ -75,7 +75,6 @@ mod produce;
 mod push_telemetry;
 mod read_share_group_state;
 mod read_share_group_state_summary;
-mod records;
 mod remove_raft_voter;
 mod renew_delegation_token;
 mod sasl_authenticate;
@@ -96,10 +95,9 @@ mod update_raft_voter;
 mod vote;
 mod write_share_group_state;
 mod write_txn_markers;
-pub(crate) use records::record;
 
 /// Returns the formats of the request and the response of an API.
-fn both(key: i16) -> Option<(&'static MessageShape, &'static MessageShape)> {
+pub(crate) fn both(key: i16) -> Option<(&'static MessageShape, &'static MessageShape)> {
     match key {
         0 => Some((&produce::REQUEST, &produce::RESPONSE)),
         1 => Some((&fetch::REQUEST, &fetch::RESPONSE)),
@@ -195,9 +193,12 @@ fn both(key: i16) -> Option<(&'static MessageShape, &'static MessageShape)> {
             &streams_group_topology_description_update::RESPONSE,
         )),
         94 => Some((&unregister_controller::REQUEST, &unregister_controller::RESPONSE)),
-        _ => None,
+        _ => crate::private::generated::shapes::both(key),
     }
 }
+
+mod records;
+pub(crate) use records::record;
 
 /// Returns the format of a request.
 pub(crate) fn request(key: i16) -> Option<&'static MessageShape> {

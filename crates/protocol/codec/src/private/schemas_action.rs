@@ -1,0 +1,31 @@
+//! The values of the field `action` in an OttlaSchemas request.
+
+use crate::messages::OttlaSchemasRequest;
+
+/// The purpose of an [`OttlaSchemasRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SchemasAction {
+    /// Returns committed batches from the offset on. Waits for some if there are none.
+    Read = 0,
+    /// Returns an offset before which all acknowledged records are.
+    FindEnd = 1,
+    /// Appends the batch with acks=all, but only if the log ends at the offset.
+    Append = 2,
+    /// Asks the coordinator of the group `schema-registry` whether that group is empty.
+    CheckGroup = 3,
+}
+
+impl SchemasAction {
+    /// Returns a request with this action, and defaults in all other fields.
+    #[must_use]
+    pub fn request(self) -> OttlaSchemasRequest {
+        OttlaSchemasRequest::default().with_action(self as i8)
+    }
+
+    /// Returns the action of a request, or `None` if its number is unknown.
+    #[must_use]
+    pub fn of(request: &OttlaSchemasRequest) -> Option<Self> {
+        let all = [Self::Read, Self::FindEnd, Self::Append, Self::CheckGroup];
+        all.into_iter().find(|action| *action as i8 == request.action)
+    }
+}
