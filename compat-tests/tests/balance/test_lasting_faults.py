@@ -1,5 +1,6 @@
 """Lost replicas are replaced, while other faults last."""
 
+import json
 import time
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from harness import balancing
 from harness.balancing import AGREED, TOPIC, Command, configure, run
 from harness.checks import balance
-from harness.nodes import log_dirs, view
+from harness.nodes import log_dirs, own_state, view
 from harness.nodes.placement import make_topic_at, until_led
 from harness.nodes.restarts import start_again
 from harness.waiting import until
@@ -17,7 +18,7 @@ from harness.wire.raw import build_batch
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no balancer")
 
 PROPERTIES = balancing.PROPERTIES | {"ottla.balance.interval.ms": "200", "ottla.balance.disk.limit.percent": "100"}
-OUTAGES = "ottla.balance.outages"
+OUTAGES = "ottla.state.local.balancer.outages"
 
 
 def partitions(cluster) -> list[view.Partition]:
@@ -118,15 +119,20 @@ def test_drain_makes_copies_when_another_broker_is_down(new_cluster):
 def test_timeout_goes_on_when_balancers_broker_restarts(new_cluster):
     cluster = new_cluster("1+3", overrides=PROPERTIES).start()
     balancing.spread(cluster, cluster.brokers)
-    stored = lambda: view.config_by(cluster.nodes[3], view.BROKER_CONFIGS, "3", OUTAGES) or ""
+    witness = cluster.nodes[3]
+
+    def stored() -> dict[str, int]:
+        return json.loads(own_state.stored(witness).get(OUTAGES, "1:{}").removeprefix("1:")).get("broker", {})
+
     kill(cluster, 4)
     configure(cluster, enable="true", broker_timeout_ms="36000000")
-    until("the stored outage", lambda: stored().startswith("broker:4:"))
+    until("the stored outage", lambda: stored().keys() == {"4"})
+    assert view.config_by(witness, view.BROKER_CONFIGS, "", OUTAGES) is None
     # No balancer of this test can see an outage for an hour. So only the stored start can end the timeout.
-    old = f"broker:4:{int(time.time() - 7200) * 1000}"
+    old = {"4": int(time.time() - 7200) * 1000}
     cluster.nodes[2].terminate()
-    until("both outages", lambda: "broker:2:" in stored())
-    configure(cluster, outages=f"{stored().split(',')[0]},{old}")
+    until("both outages", lambda: "2" in stored())
+    own_state.write(witness, OUTAGES, {"broker": stored() | old})
     start_again(cluster.nodes[2])
     until("the end of the short outage", lambda: stored() == old)
     assert balance.counts(cluster)[0][4] == 4

@@ -146,28 +146,6 @@ def test_refuses_a_config_when_it_follows_the_source(pair):
     tiering.configure(destination, "orders", {"retention.ms": "-1"})
 
 
-def test_keeps_its_hidden_keys_when_clients_alter_configs(pair):
-    source, destination = pair()
-    filled(source, "orders")
-    Mirror(source, destination).create({"topic.properties.exclude": ".*"})
-    until_copied(source, destination, "orders")
-    client = Client(destination)
-    for kind, name in ((view.TOPIC_CONFIGS, "orders"), (view.BROKER_CONFIGS, "")):
-        assert "ottla.mirror." not in str(client.ask(*requests.describe_configs(4, kind, name, None)))
-        for value in ("STOPPED", None):
-            [result] = client.ask(*requests.alter_configs(kind, name, {"ottla.mirror.state": value}))["Responses"]
-            assert result["ErrorCode"] == tiering.INVALID_CONFIG, result
-        # AlterConfigs removes all keys that it does not name. The cluster must keep min.insync.replicas.
-        only = {"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": "min.insync.replicas", "Value": "1"}]}
-        assert client.ask("AlterConfigs", 2, {"Resources": [only]})["Responses"][0]["ErrorCode"] == 0
-    hidden = {"ottla.mirror.name": "old", "ottla.mirror.state": "MIRRORING"}
-    assert tiering.try_create(destination, "forged", hidden)["ErrorCode"] == tiering.INVALID_CONFIG
-    client.catch_up()
-    assert write(destination, "orders")[0] == POLICY_VIOLATION
-    tiering.fill(source, "orders", 5)
-    until_copied(source, destination, "orders")
-
-
 def test_copies_only_other_topics_when_one_is_paused(pair):
     source, destination = pair()
     filled(source, "orders")

@@ -5,7 +5,8 @@ from confluent_kafka import KafkaError
 
 from harness.clients import rdkafka
 from harness.clients.registry import Api, address, record
-from harness.nodes.view import BROKER_CONFIGS, TOPIC_CONFIGS, config_by
+from harness.nodes import own_state
+from harness.nodes.view import TOPIC_CONFIGS
 from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
@@ -46,7 +47,7 @@ def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
 
     assert codes() == [0, KafkaError.INVALID_RECORD]
 
-    note = config_by(broker, BROKER_CONFIGS, "", "ottla.schema.ids.in.")
+    note = own_state.stored(broker)[own_state.NOTE]
 
     hand_over(broker, client, "kafka")
     assert codes() == [0, 0]
@@ -55,6 +56,8 @@ def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
     assert described["ErrorCode"] == 0
 
     hand_over(broker, client, "ottla")
-    assert note and config_by(broker, BROKER_CONFIGS, "", "ottla.schema.ids.in.") == note
+    with Connection(broker) as connection:
+        # The controller accepts this write only if it still has the note.
+        assert own_state.send(connection, own_state.change(own_state.NOTE, note, note)) == 0
     assert codes() == [0, KafkaError.INVALID_RECORD]
     assert [it.value() for it in rdkafka.read_all(broker.bootstrap, name)] == [good, good, b"plain", good]

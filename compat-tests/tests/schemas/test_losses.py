@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import owners, restores, settings, tiering
+from harness import balancing, owners, restores, settings, tiering
 from harness.clients import rdkafka
 from harness.clients.registry import ADDRESS, TOPIC, Answer, Api, address, enable, record, stored, switch_off, switch_on
 from harness.disks import consent
@@ -20,7 +20,7 @@ from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no registry")
 
-BROKER_RESOURCE, UNCLEAN, INVALID_TOPIC = 4, 1, 17
+UNCLEAN, INVALID_TOPIC = 1, 17
 COMPACT = {"cleanup.policy": "compact"}
 CONTEXTS = ("", ":.team:")
 LOSS = "the topic has lost ids"
@@ -111,7 +111,7 @@ def test_continues_the_ids_when_the_topic_is_deleted(new_broker):
     # These are the manual's steps for a new beginning.
     switch_off(broker)
     admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
-    view.configure(broker, BROKER_RESOURCE, "", dict.fromkeys(["ottla.schema.ids.in.", "ottla.schema.ids.in.team"]))
+    assert balancing.run(broker, "forget", "schema-ids", "--yes").status == 0
     switch_on(broker)
     assert Ids().add(broker, *CONTEXTS) == [1, 1]
 
@@ -300,7 +300,7 @@ def test_forgets_old_ids_when_the_manual_begins_anew(new_broker, tmp_path):
     switch_off(broker)
     admin = rdkafka.admin(broker.bootstrap)
     admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
-    view.configure(broker, BROKER_RESOURCE, "", {"ottla.schema.ids.in.": None})
+    assert balancing.run(broker, "forget", "schema-ids", "--yes").status == 0
     restores.until_backed_up(broker)
     # A broker stores its ceilings again after each start. Only its end proves that no such write is still under way.
     assert broker.terminate() == 0

@@ -1,4 +1,4 @@
-"""The registry notes its ids in the brokers' dynamic defaults, beside the tools that manage these."""
+"""The registry notes its ids in hidden defaults of the brokers, beside the tools that manage the others."""
 
 import itertools
 import random
@@ -9,8 +9,9 @@ import pytest
 
 from harness.clients.registry import Api, enable, record
 from harness.disks.machines import QUICK
-from harness.nodes import view
+from harness.nodes import own_state
 from harness.nodes.acls import KINDS, PROPERTIES, acl
+from harness.nodes.own_state import NOTE
 from harness.nodes.view import BROKER_CONFIGS
 from harness.waiting import until
 from harness.wire import requests
@@ -18,8 +19,7 @@ from harness.wire.connection import Connection
 
 pytestmark = [pytest.mark.only("ottla", reason="Kafka has no registry"), pytest.mark.xdist_group("schemas-notes")]
 
-NOTE = "ottla.schema.ids.in."
-DENIED = 31
+DENIED, INVALID_REQUEST = 31, 42
 
 
 def defaults(node) -> dict[str, str | None]:
@@ -34,17 +34,16 @@ def test_keeps_the_notes_when_a_tool_writes_all_defaults_back(registry, broker):
     contexts = ["", ":.ssl.key.password:", f":.{'x' * 254}:", ":..:"]
     assert [registry.register(f"{context}a", record("A")) for context in contexts] == [1] * len(contexts)
     old = defaults(broker)
-    assert NOTE in old and None not in old.values()
+    assert NOTE not in old and None not in old.values()
     registry.register("b", record("B"))
-    new = defaults(broker)
-    assert new != old
+    notes = own_state.stored(broker)
+    assert len(notes) == len(contexts)
     configs = [{"Name": key, "Value": value} for key, value in (old | {"log.retention.ms": "3600000"}).items()]
     resource = {"ResourceType": BROKER_CONFIGS, "ResourceName": "", "Configs": configs}
     with Connection(broker) as client:
         assert client.ask("AlterConfigs", 1, {"Resources": [resource]})["Responses"][0]["ErrorCode"] == 0
-    assert until("the change", lambda: (now := defaults(broker)) != new and now) == new | {
-        "log.retention.ms": "3600000"
-    }
+    until("the change", lambda: defaults(broker) == old | {"log.retention.ms": "3600000"})
+    assert own_state.stored(broker) == notes
 
 
 @pytest.mark.long
@@ -53,20 +52,26 @@ def test_notes_ids_when_brokers_have_only_cluster_action(new_cluster):
     (controller,), (broker,) = cluster.controllers, cluster.brokers
     enable(broker)
     cluster.start()
-    nodes, administrator = "127.0.0.1", "127.0.0.2"
+    nodes, administrator, operator = "127.0.0.1", "127.0.0.2", "127.0.0.3"
     rules = [acl("all", kind, "kafka-cluster" if kind == "cluster" else "*", administrator) for kind in KINDS]
     rules += [acl("cluster-action", "cluster", "kafka-cluster", nodes), acl("write", "topic", "t", nodes)]
+    rules += [acl(operation, "cluster", "kafka-cluster", operator) for operation in ("alter", "alter-configs")]
     with Connection(broker, source=administrator) as client:
         assert not any(one["ErrorCode"] for one in client.ask("CreateAcls", 3, {"Creations": rules})["Results"])
 
-    def error(config: dict[str, str | None], source: str = nodes) -> int:
+    def error(*changes: dict, source: str = nodes) -> int:
         with Connection(controller, port=controller.controller_port, source=source) as client:
-            return client.ask(*requests.alter_configs(BROKER_CONFIGS, "", config))["Responses"][0]["ErrorCode"]
+            return own_state.send(client, *changes)
 
-    until("the ACLs", lambda: error({"log.retention.ms": "3600000"}) == DENIED)
+    setting = {"Name": "log.retention.ms", "ConfigOperation": 0, "Value": "3600000"}
+    until("the ACLs", lambda: error(setting) == DENIED)
     assert Api(broker).register("t-value", record("A")) == 1
-    assert error({NOTE: "9", "log.retention.ms": "3600000"}) == error({NOTE: None}) == DENIED
-    assert error({NOTE: "9"}, "127.0.0.9") == DENIED
+    note = own_state.stored(controller)[NOTE]
+    rewrite = own_state.change(NOTE, note, note)
+    assert error(rewrite) == error(setting, source=operator) == 0
+    assert error(rewrite, source=operator) == error(rewrite, source="127.0.0.9") == DENIED
+    # The right to write state covers no setting.
+    assert error(rewrite, setting) == error(own_state.change("log.roll.ms", "", "1")) == INVALID_REQUEST
 
 
 @pytest.mark.long
@@ -76,7 +81,8 @@ def test_skips_an_abandoned_id_while_other_changes_go_on(new_cluster):
     waiting, busy = (Api(node) for node in cluster.start().brokers)
     assert waiting.register("a", record("A")) == 1
     # A node has noted the id 2, and has died.
-    view.configure(cluster.brokers[0], BROKER_CONFIGS, "", {NOTE: "100,0,2,0,2,2,AVRO-other"})
+    abandoned = {"skipped": 0, "highest": 2, "mark": 0, "count": 2, "last": [2, "AVRO-other"]}
+    own_state.write(cluster.brokers[0], NOTE, abandoned)
     ends = threading.Event()
 
     def change() -> None:

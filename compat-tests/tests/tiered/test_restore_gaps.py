@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from confluent_kafka import TopicPartition
 
-from harness import settings, tiering
+from harness import balancing, settings, tiering
 from harness.clients import rdkafka
 from harness.nodes import acls, sasl, view
 from harness.nodes.broker import Broker
@@ -171,7 +171,7 @@ def test_skips_nothing_when_group_began_during_an_outage(new_broker, proxy, uniq
     workers = ShareGroup(client, "workers", {"share.auto.offset.reset": "latest"})
     with client.connection, workers.consumer("input") as session:
         assert session.take(30) == delivered(0, 29)
-    view.configure(node, view.BROKER_CONFIGS, "", {"ottla.restored.earliest.until": None})
+    assert balancing.run(node, "forget", "unknown-groups", "--yes").status == 0
     until("the end of the choice", lambda: position(node, "new") < 0)
 
 
@@ -209,7 +209,7 @@ def test_keeps_notes_when_a_tool_writes_all_defaults_back(restored):
     with Connection(restored) as connection:
         answer = connection.ask("DescribeConfigs", 4, {"Resources": [defaults | {"ConfigurationKeys": None}]})
         entries = answer["Results"][0]["Configs"]
-        assert not any(entry["IsSensitive"] for entry in entries)
+        assert not any(entry["IsSensitive"] or entry["Name"].startswith("ottla.state.") for entry in entries)
         configs = [{"Name": entry["Name"], "Value": entry["Value"]} for entry in entries]
         answer = connection.ask("AlterConfigs", 2, {"Resources": [defaults | {"Configs": configs}]})
     assert answer["Responses"][0]["ErrorCode"] == 0, answer

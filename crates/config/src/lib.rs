@@ -7,6 +7,7 @@
 //!   values of a topic.
 //! * [`describe_topic`] and its siblings answer DescribeConfigs. [`validate_topic_override`] and its siblings
 //!   check values from CreateTopics and IncrementalAlterConfigs.
+//! * [`state`] stores the state of Ottla's own features in hidden dynamic configs.
 //!
 //! To add a key, add its row to [`table`]. To use its value, add a field to a struct of `broker.rs` or
 //! `topic.rs`.
@@ -54,11 +55,14 @@ mod reader;
 mod reconfigure;
 mod refused;
 mod remote;
+pub mod restored;
 mod rule;
 mod sasl;
+pub mod schema_ids;
 mod schema_registry;
 mod settings;
 mod spelling;
+pub mod state;
 pub mod stored;
 mod synonyms;
 pub mod table;

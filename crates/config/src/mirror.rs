@@ -1,33 +1,14 @@
-//! The hidden keys in which mirrors keep their state (docs/adr/0079).
-//!
-//! Topics have them, and so do the defaults of all brokers. Requests about configs neither show nor change
-//! them.
+//! The part of a mirror's [state](crate::state) that decides how replicas treat a topic (docs/adr/0079).
 
-use std::sync::Arc;
+use ottla_types::{FinishedSwitch, LeaderEpoch, MirrorState, ProducerId};
+use serde::{Deserialize, Serialize};
 
-use ottla_types::{FinishedSwitch, MirrorState};
+use crate::{overrides::Overrides, state::StateKey};
 
-use crate::overrides::Overrides;
-
-/// The beginning of all keys.
-pub const PREFIX: &str = "ottla.mirror.";
-/// The key of a topic that names its mirror.
-pub const NAME: &str = "ottla.mirror.name";
-/// The key of a topic that has its [`MirrorState`].
-pub const STATE: &str = "ottla.mirror.state";
-/// The key of a topic that has its [`FinishedSwitch`]. It stays when the mirror is deleted.
-pub const SWITCH: &str = "ottla.mirror.switch";
-
-/// True if only the commands of mirrors may change this key.
-pub fn is_key(name: &str) -> bool {
-    name.starts_with(PREFIX)
-}
-
-/// True for a key of mirrors whose value cannot be a secret.
-pub fn is_public_key(name: &str) -> bool {
-    let Some(rest) = name.strip_prefix(PREFIX) else { return false };
-    !rest.contains(".ssl.") && !rest.contains(".sasl.")
-}
+/// The mirror that copies a topic, or has copied it.
+pub const TOPIC: StateKey<TopicMirror> = StateKey::new("ottla.state.mirror.topic", 1);
+/// The fields of a topic's [`FinishedSwitch`]. The key stays when the mirror is deleted.
+pub const SWITCH: StateKey<(LeaderEpoch, i32, ProducerId)> = StateKey::new("ottla.state.mirror.switch", 1);
 
 /// True if the stored values are those of a topic whose next offsets belong to a mirror's source.
 pub fn is_copy(values: &Overrides) -> bool {
@@ -36,22 +17,50 @@ pub fn is_copy(values: &Overrides) -> bool {
 
 /// Returns the last switch from the stored values of a topic. `None` again once the topic is a copy.
 pub fn finished_switch(values: &Overrides) -> Option<FinishedSwitch> {
-    FinishedSwitch::parse(values.get(SWITCH)?)
+    let (own_epoch, partitions, old_ids) = SWITCH.get(values).ok()??;
+    Some(FinishedSwitch { own_epoch, partitions, old_ids })
 }
 
 /// The mirror of a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicMirror {
     /// Name of the mirror.
-    pub name: Arc<str>,
+    pub name: String,
     /// State of the topic.
+    #[serde(with = "StoredState")]
     pub state: MirrorState,
+    /// Wall clock in ms at which the topic became a copy.
+    pub since: i64,
+    /// The topic's id at the source. It is missing or outdated while the topic is starting.
+    pub source_id: Option<String>,
+    /// Leader epoch in which the topic became read-only, as in a failback. `None` if the mirror created it.
+    pub start_epoch: Option<LeaderEpoch>,
+    /// Batches from this leader epoch on were written here. `None` before the switch.
+    pub own_epoch: Option<LeaderEpoch>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "MirrorState", rename_all = "UPPERCASE")]
+enum StoredState {
+    Starting,
+    Mirroring,
+    Paused,
+    Stopping,
+    Stopped,
 }
 
 impl TopicMirror {
+    /// Returns the state of a topic about which nothing else is known yet.
+    pub fn new(name: &str, state: MirrorState) -> Self {
+        Self { name: name.to_owned(), state, since: 0, source_id: None, start_epoch: None, own_epoch: None }
+    }
+
     /// Reads the stored values of a topic. `None` if the topic has no mirror.
+    ///
+    /// A topic with unreadable state counts as a paused copy, because then no one changes its records.
     pub fn of(values: &Overrides) -> Option<Self> {
-        Some(Self { name: values.get(NAME)?.clone(), state: MirrorState::named(values.get(STATE)?) })
+        let stored = SWITCH.get(values).and_then(|_| TOPIC.get(values));
+        stored.unwrap_or_else(|_| Some(Self::new("of a newer version", MirrorState::Paused)))
     }
 
     /// Returns the text for a client that has tried to change the topic.
@@ -61,5 +70,22 @@ impl TopicMirror {
              kafka-cluster-mirrors --stop --drain",
             self.name
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_a_topic_read_only_when_its_state_is_newer() {
+        let state = |key: &str, text: &str| {
+            TopicMirror::of(&Overrides::from([(key.into(), text.into())])).map(|mirror| mirror.state)
+        };
+        let stopped = r#"{"name":"m","state":"STOPPED","since":5}"#;
+        assert_eq!(state(TOPIC.name(), &format!("1:{stopped}")), Some(MirrorState::Stopped));
+        assert_eq!(state(TOPIC.name(), &format!("2:{stopped}")), Some(MirrorState::Paused));
+        assert_eq!(state(SWITCH.name(), "1:[7,1,0]"), None);
+        assert_eq!(state(SWITCH.name(), "2:[7,1,0]"), Some(MirrorState::Paused));
     }
 }

@@ -20,13 +20,6 @@ impl SchemaRegistryConfig {
     pub const TOPIC: &str = "_schemas";
     /// The group in which the instances of Confluent's registry and of Karapace elect their writer.
     pub const GROUP: &str = "schema-registry";
-    /// Common beginning of the brokers' dynamic defaults in which the registry notes its ids (ADR 0075).
-    /// Each value begins with a number that only grows.
-    pub const ID_NOTES: &str = "ottla.schema.ids.";
-    /// Common beginning of the notes of contexts. The context follows, with its dot.
-    pub const CONTEXT_NOTES: &str = "ottla.schema.ids.in";
-    /// The note with the number of ids that all restores together have skipped.
-    pub const SKIPPED_IDS: &str = "ottla.schema.ids.skipped";
     /// Maximum size of a context's name in bytes.
     pub const MAX_CONTEXT_BYTES: usize = 255;
 

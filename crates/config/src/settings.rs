@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    SchemaRegistryConfig,
     fields::FromValue,
     jaas::LoginContexts,
     jvm::Jvm,
@@ -129,15 +128,10 @@ impl Layers {
         Self { fixed, cluster, broker, effective, derived: BTreeMap::new(), secrets: Secrets::default() }
     }
 
-    /// True if these stored values would give the same layers, apart from the schema registry's notes.
+    /// True if these stored values would give the same layers. Ottla's own state is not part of them.
     pub(crate) fn has_dynamic(&self, cluster: &Overrides, broker: &Overrides) -> bool {
-        // Each new schema changes a note. That must not make the broker apply all its settings again.
-        let is_setting =
-            |(name, _): &(&Arc<str>, &Arc<str>)| !name.starts_with(SchemaRegistryConfig::ID_NOTES);
-        let equal =
-            |a: &Overrides, b: &Overrides| a.iter().filter(is_setting).eq(b.iter().filter(is_setting));
         let is_same = |own: &Overrides, values: &Overrides, resource| {
-            equal(own, values) || equal(own, &stored::usable_by_broker(values.clone(), resource))
+            own == values || *own == stored::usable_by_broker(values.clone(), resource)
         };
         is_same(&self.cluster, cluster, BrokerResource::Default)
             && is_same(&self.broker, broker, BrokerResource::One)

@@ -5,9 +5,8 @@
 
 use crate::{
     key::{Key, Range, Scope},
-    mirror,
     overrides::{BrokerResource, Overrides, misplaced},
-    table,
+    state, table,
     value::{Value, java_trim},
 };
 
@@ -26,7 +25,7 @@ pub fn topic_value(key: &Key, text: &str) -> Option<Value> {
 /// Returns the values of a broker resource that have an effect. As in Kafka, the next layer replaces others.
 #[must_use]
 pub fn usable_by_broker(mut values: Overrides, resource: BrokerResource) -> Overrides {
-    values.retain(|name, text| !mirror::is_key(name) && broker_problem(name, text, resource).is_none());
+    values.retain(|name, text| !state::is_key(name) && broker_problem(name, text, resource).is_none());
     values
 }
 
@@ -41,7 +40,7 @@ pub fn broker_problem(name: &str, text: &str, resource: BrokerResource) -> Optio
 
 /// Returns the effect of a stored value of a topic, if this version would refuse the value.
 pub fn topic_problem(name: &str, text: &str) -> Option<String> {
-    if mirror::is_key(name) {
+    if state::is_key(name) {
         return None;
     }
     let Some(key) = table::find(Scope::Topic, name) else {

@@ -56,7 +56,7 @@ pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup 
     let name = request.user.as_ref().filter(|user| **user != Principal::anonymous()).map(Principal::name);
     let exists = |section: &&(&str, &str)| match section.0 {
         "/schemas" => registry::exists(&request.shared.parts),
-        "/mirrors" => !Mirror::all(&request.shared.parts.image.get()).is_empty(),
+        "/mirrors" => !Mirror::names(&request.shared.parts.image.get()).is_empty(),
         _ => true,
     };
     let notice = request.shared.notices.lock().of(request);

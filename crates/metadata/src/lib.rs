@@ -15,7 +15,6 @@ mod image;
 mod partition;
 pub mod records;
 mod removed;
-pub mod restored;
 mod security;
 mod shards;
 mod snapshot;

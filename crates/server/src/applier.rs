@@ -9,7 +9,7 @@ mod replicas;
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use ottla_codec::persisted::metadata::{AccessControlEntryRecord, ClientQuotaRecord};
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, restored};
 use ottla_metadata::{Image, ImageCell, LeaderRecoveryState, Partition, QuotaEntity, Topic, TopicsDelta};
 use ottla_metrics::Metrics;
 use ottla_replica_manager::ReplicaManager;
@@ -109,7 +109,7 @@ impl Applier {
     /// at once, because a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut gate = self.gate.lock();
-        if !gate.is_compared && image.restored_at().is_some() {
+        if !gate.is_compared && restored::AT.is_set(image.configs.broker_default()) {
             let config = self.config.borrow().clone();
             joining::check_start(&config, &image).unwrap_or_else(|why| halt(&why));
             gate.is_compared = true;

@@ -238,7 +238,8 @@ impl BrokerRole {
             quorum: controller.access().quorum.clone(),
             end_requests: listeners.request_ender(),
         });
-        let mut services = vec![heartbeats, standing, mirroring, self.start_balancer(node, between)];
+        let mut services =
+            vec![heartbeats, standing, mirroring, self.start_balancer(node, controller, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
         services.extend(ceilings.and_then(|it| it.start(millis(config.remote.task_interval_ms))));
@@ -246,13 +247,14 @@ impl BrokerRole {
     }
 
     /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
-    fn start_balancer(&self, node: &NodeParts, listener: &str) -> Task {
+    fn start_balancer(&self, node: &NodeParts, controller: &ActiveController, listener: &str) -> Task {
         let replicas = self.parts.replicas.clone();
         ottla_balancer_manager::start(BalancerParts {
             node_id: node.config.node_id,
             has_session: Arc::new(move || replicas.has_session()),
             configs: node.applier.config(),
             image: node.image.clone(),
+            controller: controller.clone(),
             listener: listener.to_owned(),
             peers: node.peers(),
             counts: node.exporter.add_source(),

@@ -5,6 +5,7 @@
 mod args;
 mod can_stop;
 mod findings;
+mod forget;
 mod jobs;
 mod meter;
 mod plan;
@@ -70,6 +71,7 @@ async fn execute(args: &Args, output: &mut Output) -> Result<u8> {
             jobs::set_factor(&connect(args)?, topic, (*factor).into(), options, output).await
         }
         Command::ResendDeadLetters(what) => resend::run(&connect(args)?, what, output).await,
+        Command::Forget { part, yes } => forget::run(&connect(args)?, *part, *yes, output).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Ottla::command(), "ottla", &mut script);

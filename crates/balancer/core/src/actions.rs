@@ -37,6 +37,4 @@ pub enum Resource {
     Topic(Arc<str>),
     /// A broker.
     Broker(NodeId),
-    /// The defaults of all brokers.
-    Cluster,
 }

@@ -13,8 +13,8 @@ use std::{
 
 use ottla_types::{Millis, NodeId, TopicId};
 
-use crate::{Actions, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, Setting, plan};
-pub use outages::Outages;
+use crate::{Actions, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, plan};
+pub use outages::{OutageKind, OutageStarts, Outages};
 
 /// Time after a move in which its partition does not move for bytes or traffic, in milliseconds.
 const PINNED_MS: i64 = 24 * 3_600_000;
@@ -46,8 +46,8 @@ pub struct Policy {
 pub struct Report {
     /// Requests to send.
     pub actions: Actions,
-    /// A change of the stored [`Outages`]. No move depends on its success.
-    pub outages: Option<Setting>,
+    /// New values for the stored [`Outages`]. No move depends on the success of that write.
+    pub outages: Option<OutageStarts>,
     /// State of the moves. During a pause, it includes those of a plan that cannot begin.
     pub progress: Progress,
     /// The plan that this step has begun.
@@ -93,7 +93,7 @@ impl Continuous {
     }
 
     /// Looks at a new survey. Returns the requests to send.
-    pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: Outages<'_>, now: Millis) -> Report {
+    pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: &Outages, now: Millis) -> Report {
         let Policy { disk_limit_percent, keeps_racks, .. } = *policy;
         let mut goals = Goals { disk_limit_percent, keeps_racks, ..Goals::default() };
         let outages = self.seen.give_up(cluster, policy, outages, now, &mut goals);

@@ -17,7 +17,7 @@ mod traffic;
 
 pub use actions::{Actions, Resource, Setting};
 pub use cluster::{Broker, Cluster, Dir, Partition, Rates, Replica, Throttled, Topic};
-pub use continuous::{Continuous, Outages, Policy, Report};
+pub use continuous::{Continuous, OutageKind, OutageStarts, Outages, Policy, Report};
 pub use faults::Pause;
 pub use health::{Dependents, Quorum, Voter};
 pub use mover::{End, Limits, Mover, Progress};

@@ -59,12 +59,11 @@ async fn reassign(
 }
 
 /// Changes the settings of all topics and brokers, and then returns the first error.
-pub(crate) async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
+async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
     let mut changes: BTreeMap<Resource, Vec<_>> = BTreeMap::new();
     for Setting { resource, key, value } in settings {
         let resource = match resource {
             Owner::Topic(name) => Resource::new(ConfigScope::Topic, &**name),
-            Owner::Cluster => Resource::new(ConfigScope::Broker, ""),
             Owner::Broker(id) => Resource::new(ConfigScope::Broker, id.to_string()),
         };
         changes.entry(resource).or_default().push(((*key).to_owned(), value.clone()));

@@ -4,9 +4,10 @@ mod lines;
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_balancer_core::{Continuous, Limits, Outages, Policy, Report, Throttled, Traffic};
+use ottla_balancer_core::{Continuous, Limits, OutageStarts, Outages, Policy, Report, Throttled, Traffic};
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
-use ottla_config::{BalanceConfig, BrokerConfig};
+use ottla_config::{BalanceConfig, BrokerConfig, Overrides};
+use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_service::{Task, Thread, run_while};
 use ottla_types::{Clock, NodeId};
@@ -17,11 +18,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use crate::{
-    BalancerCounts, CALL_TIMEOUT, Survey,
-    act::{act, configure},
-    rest_after,
-};
+use crate::{BalancerCounts, CALL_TIMEOUT, Survey, act::act, rest_after};
 use lines::Lines;
 
 /// Time between two checks whether this broker must run the balancer. Also the pause after an error.
@@ -38,6 +35,8 @@ pub struct BalancerParts {
     pub configs: watch::Receiver<Arc<BrokerConfig>>,
     /// The metadata that this broker has applied.
     pub image: Arc<ImageCell>,
+    /// Stores the starts of outages.
+    pub controller: ActiveController,
     /// Name of the inter-broker listener.
     pub listener: String,
     /// Settings of connections to this listener.
@@ -125,6 +124,11 @@ async fn turn_ends(parts: &BalancerParts) {
 }
 
 impl BalancerParts {
+    async fn store_outages(&self, defaults: &Overrides, starts: &OutageStarts) -> Result<(), String> {
+        let write = Outages::write(defaults, starts)?;
+        self.controller.write_state(&[write], CALL_TIMEOUT).await.map_err(|code| code.to_string())
+    }
+
     /// True if a topic has a throttle of the balancer.
     fn sees_throttle(&self) -> bool {
         let image = self.image.get();
@@ -204,16 +208,15 @@ impl Active {
         let mut cluster = Survey::take(&self.client).await?.cluster;
         let now = parts.clock.ticks();
         self.traffic.estimate(&mut cluster, now);
-        let stored = parts.image.get().configs.broker_default().get(Outages::KEY).cloned();
-        let outages = Outages { stored: stored.as_deref().unwrap_or(""), wall: parts.clock.wall() };
-        let report = self.rules.step(&cluster, policy, outages, now);
+        let defaults = parts.image.get().configs.broker_default().clone();
+        let report = self.rules.step(&cluster, policy, &Outages::read(&defaults, parts.clock.wall()), now);
         drop(cluster);
         self.lines.report(&report);
         let counted = std::mem::replace(&mut self.counted, report.progress.finished);
         parts.counts.moves.add(self.counted.saturating_sub(counted) as u64);
         let sent = act(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed());
-        if report.outages.is_some() {
-            self.lines.stored(configure(&self.client, report.outages.as_slice()).await);
+        if let Some(starts) = &report.outages {
+            self.lines.stored(parts.store_outages(&defaults, starts).await);
         }
         sent.map(|()| report)
     }

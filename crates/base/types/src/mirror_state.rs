@@ -18,7 +18,7 @@ pub enum MirrorState {
 }
 
 impl MirrorState {
-    /// Returns the name in the metadata and in tools.
+    /// Returns the name in reports and in tools.
     pub fn name(self) -> &'static str {
         match self {
             Self::Starting => "STARTING",
@@ -60,21 +60,4 @@ pub struct FinishedSwitch {
     pub partitions: i32,
     /// Both clusters may have issued the producer ids below this one.
     pub old_ids: ProducerId,
-}
-
-impl FinishedSwitch {
-    /// Returns the stored form: the three numbers, with spaces.
-    pub fn text(self) -> String {
-        format!("{} {} {}", self.own_epoch, self.partitions, self.old_ids)
-    }
-
-    /// Reads the stored form. `None` if it is malformed.
-    pub fn parse(text: &str) -> Option<Self> {
-        let mut numbers = text.split(' ');
-        Some(Self {
-            own_epoch: numbers.next()?.parse().ok()?,
-            partitions: numbers.next()?.parse().ok()?,
-            old_ids: numbers.next()?.parse().ok()?,
-        })
-    }
 }

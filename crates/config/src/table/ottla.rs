@@ -20,8 +20,6 @@ keys! { OTTLA: Broker;
         "Balancer: time between two checks of the cluster."
     done "ottla.balance.moves.per.broker": Int = "4", Between(1, 200), Low, ClusterWide;
         "Balancer: number of copies that a broker sends or receives at a time."
-    done "ottla.balance.outages": String = null, Any, Low, ClusterWide;
-        "Balancer: the start of each outage of a broker or log directory. The balancer writes this key itself."
     done "ottla.balance.throttle.bytes.per.second": Long = "52428800", BetweenOr(1000, i64::MAX, -1), Medium, ClusterWide;
         "Balancer: rate at which each broker sends and receives the records of moves; -1 for no limit."
     done "ottla.console.address": String = "127.0.0.1:9405", Any, Medium, ReadOnly;

@@ -4,6 +4,7 @@
 mod client_metrics;
 mod copies;
 pub(crate) mod cordons;
+pub(crate) mod own_state;
 mod schema_ids;
 
 use std::{
@@ -23,7 +24,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    BrokerResource, ConfigType, Layers, Scope, mirror, stored, table, validate_broker_overrides,
+    BrokerResource, ConfigType, Layers, Scope, state, stored, table, validate_broker_overrides,
     validate_group_overrides, validate_topic_change,
 };
 use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
@@ -164,12 +165,14 @@ fn resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
 fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> Result<Vec<Fact>, ApiError> {
     check_config_operations(wanted)?;
     let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
+    if own_state::writes_state(wanted) {
+        return own_state::decide(state, &resource, &wanted.configs);
+    }
     let current = state.image.configs.get(&resource);
     let mut changes = Vec::with_capacity(wanted.configs.len());
     for config in &wanted.configs {
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let after = apply_config_operation(scope, config, before)?;
-        schema_ids::check_growth(&config.name, before, after.as_deref())?;
         // Brokers of Kafka read a key store again when they see a record with its unchanged path.
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: after, written });
@@ -203,16 +206,14 @@ fn replace(
     let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
     let current = state.image.configs.get(&resource);
     let mut changes = Vec::with_capacity(wanted.configs.len());
-    for config in wanted.configs.iter().filter(|config| !schema_ids::is_note(&config.name)) {
+    for config in &wanted.configs {
         let value = config.value.as_deref().unwrap_or_default().to_owned();
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let written = before != Some(value.as_str()) || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: Some(value), written });
     }
     let names: HashSet<&str> = names.collect();
-    let gone = current
-        .keys()
-        .filter(|name| !names.contains(&***name) && !schema_ids::is_note(name) && !mirror::is_key(name));
+    let gone = current.keys().filter(|name| !names.contains(&***name) && !state::is_key(name));
     changes.extend(gone.map(|name| Setting { name: wire(name), value: None, written: true }));
     let facts = set(state, scope, &resource, &changes, checks)?;
     copies::check(state, &resource, &changes).map(|()| facts)
@@ -237,8 +238,8 @@ fn set(
     let mut changed = ConfigValues::clone(state.image.configs.get(resource));
     let mut min_isr_changed = false;
     for setting in settings {
-        if mirror::is_key(&setting.name) {
-            return Err(invalid_config("Only kafka-cluster-mirrors changes the keys of mirrors."));
+        if state::is_key(&setting.name) {
+            return Err(invalid_config("The keys ottla.state.* hold Ottla's own state, not settings."));
         }
         if setting.value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_LENGTH) {
             return Err(invalid_config(format!(

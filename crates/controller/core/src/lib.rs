@@ -76,7 +76,10 @@ pub use audit::Asker;
 pub use brokers::{SoftState, check_features, registration_refusal};
 pub use command::{Answer, ByClient, Command, Evidence, FeatureUpdate, Metered, Requested};
 pub use configs::{
-    apply_config_operation, check_config_operations, cordons::check_direct_change, named_twice,
+    apply_config_operation, check_config_operations,
+    cordons::check_direct_change,
+    named_twice,
+    own_state::{forget_request, state_request, writes_state},
 };
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;

@@ -10,16 +10,16 @@ use ottla_codec::{
     persisted::metadata::{MetadataRecord, ProducerIdsRecord, RemoveAccessControlEntryRecord},
     text::wire,
 };
-use ottla_config::mirror::{PREFIX, SWITCH};
-use ottla_metadata::{ConfigResource, Fact};
+use ottla_config::{mirror::TOPIC, state::Write};
+use ottla_metadata::{ConfigResource, ConfigValues, Fact};
 use ottla_mirror_state::{
     Acl, Alteration, Change, Settings, Values, from_json,
-    stored::{self, Mirror, MirroredTopic},
+    stored::{self, MIRRORS, Mirror, OLD_PRODUCER_IDS},
 };
 use ottla_types::{ApiError, ErrorCode, MirrorState};
 use uuid::Uuid;
 
-use crate::{DecisionBuilder, configs, quoted};
+use crate::{DecisionBuilder, configs::own_state, quoted};
 
 /// Most mirrors of a cluster. A further one is refused.
 const MAX_MIRRORS: usize = 64;
@@ -57,7 +57,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     fn change_mirror(&mut self, Alteration { mirror: name, change }: Alteration) -> Outcome {
-        let Some(mirror) = Mirror::all(self.image()).remove(&name) else {
+        let Some(mirror) = Mirror::find(self.image(), &name)? else {
             return match change {
                 Change::Create(values, cluster_id) => self.create_mirror(&name, &values, &cluster_id),
                 _ => Err(refusal(format!("there is no mirror {}. See --list", quoted(&name)))),
@@ -71,13 +71,14 @@ impl DecisionBuilder<'_, '_> {
             }
             Change::Create(..) => Err(refusal(format!("the mirror {name} exists. Use --alter or --start"))),
             Change::Alter(values, id) if id == mirror.cluster_id => {
+                Settings::parse(&values).map_err(refusal)?;
                 self.set_mirror_values(&name, &mirror.values, &values)
             }
             Change::Alter(..) => Err(refusal(format!(
                 "the mirror {name} copies cluster {}. Create another mirror for another cluster",
                 mirror.cluster_id
             ))),
-            Change::Delete => self.delete_mirror(&name),
+            Change::Delete => self.delete_mirror(&name, &mirror.values),
             Change::Start(topics) => self.start_copies(&name, &topics),
             Change::Pause(topics) => self.set_copy_states(&name, &topics, MirrorState::Paused),
             Change::Resume(topics) => self.set_copy_states(&name, &topics, MirrorState::Mirroring),
@@ -105,16 +106,16 @@ impl DecisionBuilder<'_, '_> {
         if cluster_id.len() > MAX_NAME {
             return Err(refusal(format!("the source's cluster id is longer than {MAX_NAME} bytes")));
         }
-        if Mirror::all(self.image()).len() >= MAX_MIRRORS {
+        if Mirror::names(self.image()).len() >= MAX_MIRRORS {
             return Err(refusal(format!("a cluster has at most {MAX_MIRRORS} mirrors. Delete one")));
         }
         self.check_all_know_mirrors()?;
+        Settings::parse(values).map_err(refusal)?;
         self.set_mirror_values(name, &Values::new(), values)?;
         let (acl_tag, _) = self.new_id().as_u64_pair();
-        self.set_mirror_key(name, stored::CLUSTER_ID, Some(cluster_id));
-        self.set_mirror_key(name, stored::ACL_TAG, Some(&acl_tag.to_string()));
-        self.separate_producer_ids();
-        Ok(())
+        let mirror = Mirror { cluster_id: cluster_id.to_owned(), acl_tag, ..Mirror::default() };
+        self.write_cluster([MIRRORS.at(name).write(self.defaults(), Some(&mirror))?])?;
+        self.separate_producer_ids()
     }
 
     fn check_all_know_mirrors(&self) -> Outcome {
@@ -129,42 +130,47 @@ impl DecisionBuilder<'_, '_> {
 
     /// Moves the next producer id far from those of any source. Otherwise the first batch of a new producer
     /// could count as the duplicate of a copied one.
-    fn separate_producer_ids(&mut self) {
-        if stored::old_producer_ids(self.image()).is_some() {
-            return;
+    fn separate_producer_ids(&mut self) -> Outcome {
+        if OLD_PRODUCER_IDS.is_set(self.defaults()) {
+            return Ok(());
         }
         let old = self.image().next_producer_id;
         let next_producer_id =
             old.saturating_add(MIN_ID_JUMP + (self.ctx.random_u128() % ID_JUMP_SPREAD) as i64);
-        self.set_hidden(&ConfigResource::broker_default(), stored::OLD_PRODUCER_IDS, Some(&old.to_string()));
+        self.write_cluster([OLD_PRODUCER_IDS.write(self.defaults(), Some(&old))?])?;
         self.add(ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,
             next_producer_id,
             ..Default::default()
         });
+        Ok(())
     }
 
     fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> Outcome {
-        Settings::parse(after).map_err(refusal)?;
         for key in before.keys().filter(|key| !after.contains_key(*key)).chain(after.keys()) {
-            self.set_mirror_key(name, key, after.get(key).map(String::as_str));
+            self.write_cluster([stored::setting(name, key).write(self.defaults(), after.get(key))?])?;
         }
         Ok(())
     }
 
-    fn delete_mirror(&mut self, name: &str) -> Outcome {
-        for MirroredTopic { topic, state, .. } in MirroredTopic::all(self.image(), name) {
-            if state.is_read_only() {
-                let topic = &topic.name;
-                return Err(refusal(format!("the topic {topic} is still a copy. Use --stop first")));
+    fn set_stopped(&mut self, name: &str, is_stopped: bool) -> Outcome {
+        let key = MIRRORS.at(name);
+        let mirror = key.get(self.defaults())?.map(|mirror| Mirror { is_stopped, ..mirror });
+        self.write_cluster([key.write(self.defaults(), mirror.as_ref())?])
+    }
+
+    fn delete_mirror(&mut self, name: &str, values: &Values) -> Outcome {
+        let state = self.state;
+        for (topic, configs) in state.image.configs.iter() {
+            let Some(copy) = TOPIC.get(configs)?.filter(|copy| copy.name == name) else { continue };
+            if copy.state.is_read_only() {
+                return Err(refusal(format!("the topic {} is still a copy. Use --stop first", topic.name)));
             }
-            let is_removed = |key: &str| key.starts_with(PREFIX) && key != SWITCH;
-            self.remove_hidden(&ConfigResource::topic(topic.name.clone()), &is_removed);
+            self.write_state(topic, stored::release(configs)?)?;
         }
-        let prefix = format!("{PREFIX}{name}.");
-        self.remove_hidden(&ConfigResource::broker_default(), &|key| key.starts_with(&prefix));
-        Ok(())
+        self.set_mirror_values(name, values, &Values::new())?;
+        self.write_cluster([MIRRORS.at(name).write(self.defaults(), None)?])
     }
 
     fn add_copied_acls(&mut self, tag: u64, acls: &[Acl]) -> Outcome {
@@ -198,21 +204,20 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    fn set_mirror_key(&mut self, name: &str, key: &str, value: Option<&str>) {
-        self.set_hidden(&ConfigResource::broker_default(), &format!("{PREFIX}{name}.{key}"), value);
+    fn defaults(&self) -> &ConfigValues {
+        self.image().configs.broker_default()
     }
 
-    /// Adds the record for a key, unless the metadata has that value.
-    fn set_hidden(&mut self, resource: &ConfigResource, key: &str, value: Option<&str>) {
-        if self.image().configs.get(resource).get(key).map(|it| &**it) != value {
-            self.add(configs::record(resource, &wire(key), value));
-        }
+    fn write_cluster(&mut self, writes: impl IntoIterator<Item = Write>) -> Outcome {
+        self.write_state(&ConfigResource::broker_default(), writes)
     }
 
-    fn remove_hidden(&mut self, resource: &ConfigResource, is_removed: &dyn Fn(&str) -> bool) {
-        let state = self.state;
-        for key in state.image.configs.get(resource).keys().filter(|key| is_removed(key)) {
-            self.set_hidden(resource, key, None);
+    /// Adds the records for the writes that change a value. No comparison is needed, because the decision
+    /// has read the current metadata. It does not see its own writes, so it must write each key only once.
+    fn write_state(&mut self, resource: &ConfigResource, writes: impl IntoIterator<Item = Write>) -> Outcome {
+        for write in writes.into_iter().filter(|write| write.value != write.expected) {
+            self.facts.push(own_state::fact(self.state, resource, &write.key, write.value.as_deref())?);
         }
+        Ok(())
     }
 }

@@ -1,99 +1,97 @@
-//! Mirrors and their topics in the metadata. All of it is in hidden configs, so Kafka can read the records.
+//! Mirrors and their topics in the metadata, as Ottla's own [state](ottla_config::state).
 //!
-//! The defaults of all brokers have `ottla.mirror.<name>.<key>`. A topic has `ottla.mirror.<key>`.
+//! The defaults of all brokers have the mirrors and their settings. Each topic has its own keys.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use ottla_config::mirror::{PREFIX, TopicMirror};
+use ottla_config::{
+    mirror::{TOPIC, TopicMirror},
+    state::{StateKey, Unreadable, Write},
+};
 use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerId, TopicId};
+use serde::{Deserialize, Serialize};
 
-use crate::{Consent, Values, from_json};
+use crate::{Consent, Values};
 
-/// Key of a mirror: the source's cluster id.
-pub const CLUSTER_ID: &str = "source.cluster.id";
-/// Key of a mirror: see [`Mirror::acl_tag`].
-pub const ACL_TAG: &str = "acl.tag";
-/// Key of a mirror: see [`Mirror::is_stopped`].
-pub const STOPPED: &str = "stopped";
-/// Key of the cluster: see [`old_producer_ids`].
-pub const OLD_PRODUCER_IDS: &str = "ottla.mirror.old-producer-ids";
-/// Key of a topic: see [`MirroredTopic::source_id`].
-pub const SOURCE_ID: &str = "ottla.mirror.source.id";
-/// Key of a topic: see [`MirroredTopic::since`].
-pub const SINCE: &str = "ottla.mirror.since";
-/// Key of a topic: see [`MirroredTopic::start_epoch`].
-pub const START_EPOCH: &str = "ottla.mirror.start.epoch";
-/// Key of a topic: see [`MirroredTopic::own_epoch`].
-pub const OWN_EPOCH: &str = "ottla.mirror.own.epoch";
+/// The mirrors, by name.
+pub const MIRRORS: StateKey<Mirror> = StateKey::new("ottla.state.mirrors.", 1);
+/// The operator's settings, by the mirror's name, a dot and the key.
+const SETTINGS: StateKey<String> = StateKey::new("ottla.state.mirror.setting.", 1);
+/// The same for the settings of TLS and SASL.
+const SECRETS: StateKey<String> = StateKey::new("ottla.state.secret.mirror.setting.", 1);
+/// See [`old_producer_ids`].
+pub const OLD_PRODUCER_IDS: StateKey<ProducerId> = StateKey::new("ottla.state.mirror.old-producer-ids", 1);
+/// A topic's [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), by chunk of partitions. A value has
+/// the earliest time of its partitions, and their offsets.
+pub const COMPLETE: StateKey<(i64, Vec<Offset>)> = StateKey::new("ottla.state.mirror.complete.", 1);
+/// A topic's [`MirroredTopic::drained_ends`], by chunk of partitions.
+pub const DRAINED: StateKey<Vec<Offset>> = StateKey::new("ottla.state.mirror.drained.", 1);
+/// The operator's last consent, by partition of a topic.
+pub const CONSENTS: StateKey<Consent> = StateKey::new("ottla.state.mirror.consent.", 1);
 
-/// Number of partitions that share a key with their offsets.
-const PARTITIONS_PER_KEY: usize = 100;
+/// Number of partitions in a chunk. More chunks follow, because the size of a value is limited.
+pub const PARTITIONS_PER_KEY: usize = 100;
 
-fn complete_key(number: usize) -> String {
-    format!("{PREFIX}complete.{number}")
+/// Returns the key for a setting of a mirror.
+pub fn setting(mirror: &str, key: &str) -> StateKey<String> {
+    let is_secret = key.split('.').any(|word| word == "ssl" || word == "sasl");
+    let family = if is_secret { SECRETS } else { SETTINGS };
+    family.at(format_args!("{mirror}.{key}"))
 }
 
-/// Returns the keys and values of a topic for [`TopicCopy::complete_at`](crate::TopicCopy::complete_at).
-/// A value has the earliest time of its partitions, which is at most `now`, and then their offsets.
-pub fn complete_values(partitions: &[(Offset, i64)], now: Millis) -> Vec<(String, String)> {
-    let values = partitions.chunks(PARTITIONS_PER_KEY).enumerate().map(|(number, chunk)| {
+/// Returns the values of [`COMPLETE`] for these offsets and times. No time is later than `now`.
+pub fn complete_values(partitions: &[(Offset, i64)], now: Millis) -> Vec<(i64, Vec<Offset>)> {
+    let values = partitions.chunks(PARTITIONS_PER_KEY).map(|chunk| {
         let time = chunk.iter().map(|(_, time)| *time).fold(now.0, i64::min);
-        let offsets: Vec<String> = chunk.iter().map(|(offset, _)| offset.to_string()).collect();
-        (complete_key(number), format!("{time} {}", offsets.join(" ")))
+        (time, chunk.iter().map(|(offset, _)| *offset).collect())
     });
     values.collect()
 }
 
 fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Option<Millis> {
-    let mut numbers = configs.get(complete_key(partition / PARTITIONS_PER_KEY).as_str())?.split(' ');
-    let time = numbers.next()?.parse().ok()?;
-    let offset: Offset = numbers.nth(partition % PARTITIONS_PER_KEY)?.parse().ok()?;
+    let (time, offsets) = COMPLETE.at(partition / PARTITIONS_PER_KEY).get(configs).ok()??;
     // The log is shorter after a restore or an unclean election.
-    (offset <= log_end).then_some(Millis(time))
+    (*offsets.get(partition % PARTITIONS_PER_KEY)? <= log_end).then_some(Millis(time))
 }
 
-fn drained_key(number: usize) -> String {
-    format!("{PREFIX}drained.{number}")
+/// Returns the writes that delete a topic's state about single partitions.
+///
+/// # Errors
+/// A value is unreadable.
+pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<Write>, Unreadable> {
+    Ok([COMPLETE.clear(configs)?, DRAINED.clear(configs)?, CONSENTS.clear(configs)?].concat())
 }
 
-/// Returns the keys and values of a topic for [`MirroredTopic::drained_ends`].
-pub fn drained_values(ends: &[Offset]) -> Vec<(String, String)> {
-    let values = ends.chunks(PARTITIONS_PER_KEY).enumerate().map(|(number, chunk)| {
-        let offsets: Vec<String> = chunk.iter().map(Offset::to_string).collect();
-        (drained_key(number), offsets.join(" "))
-    });
-    values.collect()
-}
-
-/// True for the keys of a topic that describe its last switch.
-pub fn is_switch_key(key: &str) -> bool {
-    key == OWN_EPOCH || key.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with("drained."))
-}
-
-/// Returns the key of a topic that has the [`Consent`] for a partition.
-pub fn consent_key(partition: i32) -> String {
-    format!("{PREFIX}consent.{partition}")
+/// Returns the writes that take a topic out of its mirror. Its last switch stays.
+///
+/// # Errors
+/// A value is unreadable.
+pub fn release(configs: &ConfigValues) -> Result<Vec<Write>, Unreadable> {
+    Ok([clear_partitions(configs)?, vec![TOPIC.write(configs, None)?]].concat())
 }
 
 /// Returns the number of producer ids that this cluster had issued before its first mirror. Later ids are far
 /// from those of any source.
-pub fn old_producer_ids(image: &Image) -> Option<ProducerId> {
-    image.configs.broker_default().get(OLD_PRODUCER_IDS)?.parse().ok()
+pub fn old_producer_ids(image: &Image) -> ProducerId {
+    OLD_PRODUCER_IDS.get(image.configs.broker_default()).ok().flatten().unwrap_or(ProducerId::MAX)
 }
 
 /// Returns the name of a topic that a mirror keeps read-only.
 pub fn any_read_only_topic(image: &Image) -> Option<&str> {
-    old_producer_ids(image)?;
+    if !OLD_PRODUCER_IDS.is_set(image.configs.broker_default()) {
+        return None;
+    }
     let mut all = image.configs.iter();
     let found = all.find(|(_, values)| TopicMirror::of(values).is_some_and(|it| it.state.is_read_only()));
     found.map(|(resource, _)| &*resource.name)
 }
 
 /// A mirror.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
-    /// The operator's settings.
+    /// The operator's settings. Each is stored under its own key, see [`setting`].
+    #[serde(skip)]
     pub values: Values,
     /// Id of the source.
     pub cluster_id: String,
@@ -104,22 +102,24 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// Returns all mirrors by name.
-    pub fn all(image: &Image) -> BTreeMap<String, Self> {
-        let mut all = BTreeMap::<String, Self>::new();
-        for (key, value) in image.configs.broker_default().iter() {
-            let Some((name, key)) = key.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')) else {
-                continue;
-            };
-            let mirror = all.entry(name.to_owned()).or_default();
-            match key {
-                CLUSTER_ID => mirror.cluster_id = value.to_string(),
-                ACL_TAG => mirror.acl_tag = value.parse().unwrap_or_default(),
-                STOPPED => mirror.is_stopped = true,
-                _ => drop(mirror.values.insert(key.to_owned(), value.to_string())),
-            }
+    /// Returns the names of all mirrors, in order.
+    pub fn names(image: &Image) -> Vec<&str> {
+        MIRRORS.suffixes(image.configs.broker_default())
+    }
+
+    /// Returns a mirror with its settings.
+    ///
+    /// # Errors
+    /// A value that the mirror depends on is unreadable.
+    pub fn find(image: &Image, name: &str) -> Result<Option<Self>, Unreadable> {
+        let defaults = image.configs.broker_default();
+        OLD_PRODUCER_IDS.get(defaults)?;
+        let mut values = Values::new();
+        for family in [SETTINGS, SECRETS] {
+            let settings = family.at(format_args!("{name}.")).all(defaults)?;
+            values.extend(settings.into_iter().map(|(key, value)| (key.to_owned(), value)));
         }
-        all
+        Ok(MIRRORS.at(name).get(defaults)?.map(|mirror| Self { values, ..mirror }))
     }
 }
 
@@ -138,21 +138,25 @@ pub struct MirroredTopic {
     pub start_epoch: Option<LeaderEpoch>,
     /// Batches from this leader epoch on were written here. `None` before the switch.
     pub own_epoch: Option<LeaderEpoch>,
+    /// The end that a planned switch must keep, for each partition. An emergency switch has none.
+    pub drained_ends: Vec<Offset>,
     configs: Arc<ConfigValues>,
 }
 
 impl MirroredTopic {
-    /// Returns a topic, if it belongs to this mirror.
+    /// Returns a topic, if it belongs to this mirror and its state is readable.
     pub fn find(image: &Image, mirror: &str, name: &str) -> Option<Self> {
         let configs = image.topic_config(name);
-        let TopicMirror { state, .. } = TopicMirror::of(configs).filter(|it| *it.name == *mirror)?;
+        let stored = TopicMirror::of(configs).filter(|it| it.name == mirror)?;
+        let drained = (0..).map_while(|chunk| DRAINED.at(chunk).get(configs).transpose());
         Some(Self {
             topic: image.topic(name)?.clone(),
-            state,
-            source_id: configs.get(SOURCE_ID).and_then(|text| text.parse().ok()),
-            since: Millis(configs.get(SINCE).and_then(|text| text.parse().ok()).unwrap_or(0)),
-            start_epoch: configs.get(START_EPOCH).and_then(|text| text.parse().ok()),
-            own_epoch: configs.get(OWN_EPOCH).and_then(|text| text.parse().ok()),
+            state: stored.state,
+            source_id: stored.source_id.and_then(|text| text.parse().ok()),
+            since: Millis(stored.since),
+            start_epoch: stored.start_epoch,
+            own_epoch: stored.own_epoch,
+            drained_ends: drained.collect::<Result<Vec<_>, _>>().ok()?.concat(),
             configs: configs.clone(),
         })
     }
@@ -170,23 +174,15 @@ impl MirroredTopic {
             .max(self.start_epoch.is_none().then_some(self.since))
     }
 
-    /// Returns the end that a planned switch must keep, for each partition. An emergency switch has none.
-    pub fn drained_ends(&self) -> impl Iterator<Item = Offset> {
-        let values = (0..).map_while(|number| self.configs.get(drained_key(number).as_str()));
-        values.flat_map(|value| value.split(' ')).map_while(|offset| offset.parse().ok())
-    }
-
     /// True if a log lacks records that the planned switch must keep. Its open transactions have ended at the
     /// source, so they must not be aborted.
     pub fn lacks_drained(&self, partition: i32, log_end: Offset) -> bool {
-        let index = partition as usize;
-        let value = self.configs.get(drained_key(index / PARTITIONS_PER_KEY).as_str());
-        value.and_then(|it| it.split(' ').nth(index % PARTITIONS_PER_KEY)?.parse().ok()) > Some(log_end)
+        self.drained_ends.get(partition as usize).is_some_and(|end| *end > log_end)
     }
 
     /// Returns the operator's last consent for a partition.
     pub fn consent(&self, partition: i32) -> Option<Consent> {
-        from_json(self.configs.get(consent_key(partition).as_str())?.as_bytes()).ok()
+        CONSENTS.at(partition).get(&self.configs).ok()?
     }
 
     /// True if the source's topic with this id is not the one that was copied.
@@ -200,10 +196,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn backs_up_a_setting_unless_it_may_be_secret() {
+        let keys = ["bootstrap.servers", "sasl.jaas.config", "ssl.keystore.key"];
+        let is_backed_up = |key| ottla_config::state::is_backed_up(setting("ssl", key).name());
+        assert_eq!(keys.map(is_backed_up), [true, false, false]);
+    }
+
+    #[test]
     fn knows_the_time_only_when_the_log_has_its_offset() {
         let partitions: Vec<_> = (0..150).map(|index| (10 * index, 500 + index)).collect();
-        let values = complete_values(&partitions, Millis(550));
-        let configs = values.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+        let mut configs = ConfigValues::new();
+        for (chunk, value) in complete_values(&partitions, Millis(550)).iter().enumerate() {
+            COMPLETE.at(chunk).write(&configs, Some(value)).expect("not set").apply(&mut configs);
+        }
         let times = [(7, 70), (7, 69), (149, 1490), (150, 9999)]
             .map(|(index, end)| stored_time(&configs, index, end));
         assert_eq!(times, [Some(Millis(500)), None, Some(Millis(550)), None]);

@@ -119,7 +119,7 @@ fn produce(registry: &Registry, header: &[u8], value: &[u8]) {
 fn step(registry: &Registry, request: &Request, notes: &mut Notes) -> bool {
     let Decision::Append(append) = registry.decide(request, &AllRights, notes) else { return true };
     assert!(request.may_write());
-    notes.extend(append.notes.iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())));
+    append.notes.iter().for_each(|write| write.apply(notes));
     let skipped = registry.stats().skipped_records;
     for record in &append.records {
         registry.apply(registry.end_offset(), 0, Some(&record.key), record.value.as_deref());

@@ -9,7 +9,7 @@ mod survey;
 use std::{collections::VecDeque, sync::Arc};
 
 use ottla_balancer_core::{Continuous, Limits, Outages, Policy, Report};
-use ottla_controller_core::Command;
+use ottla_controller_core::{Command, state_request};
 use ottla_types::Millis;
 
 use crate::{
@@ -135,16 +135,17 @@ impl Balancer {
         if env.has(PlantedFault::MissFailedDir) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.offline = false);
         }
-        let stored = host.image.configs.broker_default().get(Outages::KEY);
-        let outages = Outages { stored: stored.map_or("", |text| text), wall: env.wall };
+        let defaults = host.image.configs.broker_default();
         // The last broker of a rack may leave, so the operator allows fewer racks in every other second.
         let policy = Policy { keeps_racks: env.now.0 / 1000 % 2 == 0, ..POLICY };
         let Report { mut actions, outages, progress, problems, .. } =
-            self.rules.step(&cluster, &policy, outages, env.now);
-        if let Some(setting) = outages {
+            self.rules.step(&cluster, &policy, &Outages::read(defaults, env.wall), env.now);
+        if let Some(starts) = outages {
+            let write = Outages::write(defaults, &starts).expect("one version");
+            let command = Box::new(Command::IncrementalAlterConfigs(state_request(&[write])));
             // No move waits for the answer.
             let id = env.id();
-            env.send(host.hint, Message::Command { id, command: Box::new(configure(&[setting])) });
+            env.send(host.hint, Message::Command { id, command });
         }
         if env.has(PlantedFault::KeepThrottles) {
             actions.settings.retain(|setting| setting.value.is_some());

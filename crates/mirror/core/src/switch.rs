@@ -28,7 +28,7 @@ impl Compared {
                 Some((leaders, epoch)) if is_shortened(copy, leaders) => {
                     compared.shortened.push((name, epoch))
                 }
-                None if copy.drained_ends().next().is_some() => {}
+                None if !copy.drained_ends.is_empty() => {}
                 _ => drop(compared.intact.insert(name)),
             }
         }
@@ -87,7 +87,7 @@ fn are_current(leaders: &TopicStatus, own_epoch: LeaderEpoch) -> bool {
 }
 
 fn is_shortened(copy: &MirroredTopic, leaders: &TopicStatus) -> bool {
-    leaders.ends().into_iter().zip(copy.drained_ends()).any(|(end, drained)| end < drained)
+    leaders.ends().into_iter().zip(&copy.drained_ends).any(|(end, drained)| end < *drained)
 }
 
 #[cfg(test)]

@@ -122,7 +122,8 @@ mod tests {
         ];
         let configs = CopiedConfigs::choose(&settings, &entries).expect("complete");
         assert_eq!(configs.skipped, ["message.format.version"]);
-        let keys = ["cleanup.policy", "flush.ms", "remote.storage.enable", "segment.ms", "ottla.mirror.name"];
+        let keys =
+            ["cleanup.policy", "flush.ms", "remote.storage.enable", "segment.ms", "ottla.state.mirror.topic"];
         let local = keys.map(|key| (key.into(), "delete".into())).into();
         let expected = [("retention.ms".to_owned(), Some("-1".to_owned())), ("segment.ms".to_owned(), None)];
         assert_eq!(configs.changes(&settings, &local), expected);

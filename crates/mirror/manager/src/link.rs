@@ -207,7 +207,7 @@ impl Link {
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        Mirror::all(&self.parts.image.get()).get(&self.name).is_none_or(|mirror| mirror.is_stopped)
+        !matches!(Mirror::find(&self.parts.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
     }
 
     /// True if this broker does the work that only one needs to do. Two that overlap do no harm.

@@ -8,7 +8,7 @@ use ottla_mirror_core::{Action, Query, Status};
 use ottla_mirror_state::stored::Mirror;
 use ottla_service::Task;
 use parking_lot::Mutex;
-use tracing::info;
+use tracing::{error, info};
 
 use crate::{MirrorParts, check::check, link::Link};
 
@@ -42,7 +42,11 @@ impl Mirrors {
     }
 
     fn apply(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 7]>) {
-        let stored = Mirror::all(image);
+        let find = |name: &str| {
+            let found = Mirror::find(image, name).inspect_err(|why| error!("The mirror {name} stops: {why}"));
+            Some((name.to_owned(), found.ok()??))
+        };
+        let stored: BTreeMap<_, _> = Mirror::names(image).into_iter().filter_map(find).collect();
         let mut links = self.links.lock();
         links.retain(|name, link| {
             stored

@@ -104,7 +104,7 @@ impl Link {
 
     /// Writes the markers of the stopping partitions that this broker leads in these topics.
     pub(crate) async fn end_copies(&self, names: &BTreeSet<String>) -> Status {
-        let old_ids = stored::old_producer_ids(&self.parts.image.get()).unwrap_or(i64::MAX);
+        let old_ids = stored::old_producer_ids(&self.parts.image.get());
         let mut topics = self.topics();
         topics.retain(|topic| topic.state == MirrorState::Stopping && names.contains(&*topic.topic.name));
         let end_copy = |topic: &MirroredTopic, led: Arc<Led>| {

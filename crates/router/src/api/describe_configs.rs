@@ -20,11 +20,11 @@ use ottla_codec::{
     },
 };
 use ottla_config::{
-    ConfigEntry, ConfigSynonym, Layers, SchemaRegistryConfig, Settings, describe_broker,
-    describe_broker_default, describe_client_metrics, describe_group, describe_topic,
+    ConfigEntry, ConfigSynonym, Layers, Settings, describe_broker, describe_broker_default,
+    describe_client_metrics, describe_group, describe_topic,
 };
 use ottla_controller_core::check_topic_name;
-use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType, restored};
+use ottla_metadata::{ConfigResource, ConfigValues, Image, ImageCell, ResourceType};
 use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
@@ -101,7 +101,7 @@ impl DescribeConfigs {
             ResourceType::GROUP => describe_group(own, layers),
             ResourceType::CLIENT_METRICS => describe_client_metrics(own),
             ResourceType::BROKER_LOGGER => return self.loggers.describe(),
-            _ if is_default => defaults_with_notes(layers, own),
+            _ if is_default => describe_broker_default(layers),
             _ => describe_broker(layers),
         };
         entries.into_iter().map(|entry| result(entry, request)).collect()
@@ -162,23 +162,6 @@ impl Handler for DescribeConfigs {
         });
         Reply::Now(DescribeConfigsResponse::default().with_results(results.collect()))
     }
-}
-
-/// Describes the dynamic defaults. Unknown keys count as secrets, but Ottla's own notes must not: tools
-/// before Kafka 4.0 write all defaults back with each change, and refuse that if they cannot read one.
-fn defaults_with_notes(layers: &Layers, defaults: &ConfigValues) -> Vec<ConfigEntry> {
-    let is_note = |key: &str| {
-        [restored::AT, restored::EARLIEST_UNTIL].contains(&key)
-            || key.starts_with(restored::GUARDS)
-            || key.starts_with(SchemaRegistryConfig::ID_NOTES)
-    };
-    let mut entries = describe_broker_default(layers);
-    for note in entries.iter_mut().filter(|entry| is_note(&entry.name)) {
-        note.is_sensitive = false;
-        note.value = defaults.get(note.name.as_str()).map(ToString::to_string);
-        note.synonyms.iter_mut().for_each(|synonym| synonym.value.clone_from(&note.value));
-    }
-    entries
 }
 
 /// Merges duplicate resources, so that a small request cannot cause a huge response. The name of a broker has

@@ -14,8 +14,7 @@ use ottla_codec::messages::{
     incremental_alter_configs_request::AlterConfigsResource,
     incremental_alter_configs_response::AlterConfigsResourceResponse,
 };
-use ottla_config::SchemaRegistryConfig;
-use ottla_controller_core::check_config_operations;
+use ottla_controller_core::{check_config_operations, writes_state};
 use ottla_metadata::{Image, ResourceType};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, NodeId};
@@ -140,8 +139,8 @@ where
 impl ControllerRequest for IncrementalAlterConfigsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<IncrementalAlterConfigsResponse> {
         let refused = take_refused(&mut self.resources, |it| {
-            if sets_only_id_notes(it) && ctx.is_broker() {
-                return Ok(());
+            if writes_state(it) {
+                return ctx.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);
             }
             check_config(ctx, Operation::AlterConfigs, it.resource_type, &it.resource_name)
         });
@@ -172,14 +171,6 @@ impl ConfigRequest for IncrementalAlterConfigsRequest {
 
 impl CommandRequest for IncrementalAlterConfigsRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=1;
-}
-
-/// True if the change is one of the schema registry. Brokers need only `ClusterAction` for it.
-fn sets_only_id_notes(resource: &AlterConfigsResource) -> bool {
-    let mut configs = resource.configs.iter();
-    ResourceType(resource.resource_type) == ResourceType::BROKER
-        && resource.resource_name.is_empty()
-        && configs.all(|it| it.config_operation == SET && it.name.starts_with(SchemaRegistryConfig::ID_NOTES))
 }
 
 fn answer(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {

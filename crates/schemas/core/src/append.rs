@@ -1,5 +1,7 @@
 //! The result of a decision: a response, or records for the log.
 
+use ottla_config::state::Write;
+
 use crate::Response;
 
 /// Maximum bytes of the records of an [`Append`], with their overhead. A larger change is split or refused.
@@ -26,9 +28,9 @@ pub enum Decision {
 pub struct Append {
     /// The end of the log that the decision has seen.
     pub expected_offset: i64,
-    /// Keys and values of [`Notes`](crate::Notes), which the driver stores before the records. The controller
-    /// refuses a note whose first number does not grow. That is a conflict, too.
-    pub notes: Vec<(String, String)>,
+    /// Writes of [`Notes`](crate::Notes), which the driver makes before it appends the records. The
+    /// controller refuses them if a note has changed since the decision. That is a conflict, too.
+    pub notes: Vec<Write>,
     /// A noted id that another node may be about to store. The driver first waits a few seconds for that.
     pub awaited_id: Option<i32>,
     /// At least one record, unless there are notes or an awaited id.

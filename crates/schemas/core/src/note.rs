@@ -3,79 +3,33 @@
 //! The driver stores a note before the record with a new id. So the note has all ids that a client can know,
 //! and a topic with fewer ids has lost some. The cause does not matter.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
-
-use ottla_config::SchemaRegistryConfig;
+use ottla_config::{
+    Overrides,
+    schema_ids::{NOTES, Note, SKIPPED},
+    state::{Unreadable, Write},
+};
 
 use crate::{content::Content, subject};
 
 /// The dynamic defaults of all brokers. The registry reads only its own keys.
-pub type Notes = BTreeMap<Arc<str>, Arc<str>>;
+pub type Notes = Overrides;
 
-/// Common beginning of the keys with a [`Note`]. The context follows, with its dot.
-const OF_CONTEXT: &str = SchemaRegistryConfig::CONTEXT_NOTES;
-/// Key of the number of ids that all restores together have skipped.
-pub(crate) const SKIPPED: &str = SchemaRegistryConfig::SKIPPED_IDS;
-
-/// The ids of one context. A missing note has only zeros.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Note {
-    /// Counts the notes. The controller refuses a note unless this number grows.
-    pub(crate) serial: i64,
-    /// The number of ids that restores had skipped when the note was stored.
-    pub(crate) skipped: i32,
-    /// The highest id.
-    pub(crate) highest: i32,
-    /// The id of the context's mark, or 0. The ids up to there are never given again.
-    pub(crate) mark: i32,
-    /// The number of ids above the mark.
-    pub(crate) count: usize,
-    /// The id for which the note was stored, with the [`fingerprint`] of its schema.
-    pub(crate) last: Option<(i32, String)>,
+/// Checks that all notes are readable. Otherwise the registry must change nothing, because [`of`] and
+/// [`skipped`] take an unreadable value for a missing one.
+pub(crate) fn check(notes: &Notes) -> Result<(), Unreadable> {
+    SKIPPED.get(notes)?;
+    NOTES.all(notes).map(drop)
 }
 
-impl Note {
-    /// Returns the note of a context. An unreadable number counts as 0.
-    ///
-    /// A note from before a restore may lack the newest ids. It then asks for a mark far above its own.
-    pub(crate) fn of(notes: &Notes, context: &str) -> Self {
-        let skipped = skipped(notes);
-        let Some(value) = notes.get(key(context).as_str()) else {
-            return Self { skipped, ..Self::default() };
-        };
-        let mut fields = value.split(',');
-        let [serial, earlier, highest, mark, count, id, schema] =
-            [(); 7].map(|()| fields.next().unwrap_or(""));
-        let serial = serial.parse().unwrap_or(0);
-        let [earlier, highest, mark] =
-            [earlier, highest, mark].map(|it| it.parse::<i32>().unwrap_or(0).max(0));
-        if earlier < skipped {
-            let highest = highest.max(earlier).saturating_add(skipped - earlier);
-            return Self { serial, skipped, highest, mark: highest, count: 0, last: None };
-        }
-        let last = id.parse().ok().map(|id| (id, schema.into()));
-        Self { serial, skipped, highest, mark, count: count.parse().unwrap_or(0), last }
-    }
-
-    /// Returns the key and the value that replace the note `old`.
-    pub(crate) fn after(self, old: &Self, context: &str) -> (String, String) {
-        (
-            key(context),
-            Self { serial: old.serial.saturating_add(1), skipped: old.skipped, ..self }.to_string(),
-        )
-    }
+/// Returns the note of a context, as it applies after all restores. A missing note has no ids.
+pub(crate) fn of(notes: &Notes, context: &str) -> Note {
+    let stored = NOTES.at(context).get(notes).ok().flatten();
+    stored.map(|note| note.after_restores(skipped(notes))).unwrap_or_default()
 }
 
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{},{},{},{},{}", self.serial, self.skipped, self.highest, self.mark, self.count)?;
-        self.last.as_ref().map_or(Ok(()), |(id, schema)| write!(f, ",{id},{schema}"))
-    }
-}
-
-/// Returns the key of a context's note.
-pub(crate) fn key(context: &str) -> String {
-    format!("{OF_CONTEXT}{context}")
+/// Prepares the write that replaces the note of a context.
+pub(crate) fn write(notes: &Notes, context: &str, new: Note) -> Result<Write, Unreadable> {
+    NOTES.at(context).write(notes, Some(&Note { skipped: skipped(notes), ..new }))
 }
 
 /// Returns the text that stands for a schema in a note. The GUID alone does not depend on the format.
@@ -91,11 +45,10 @@ pub(crate) fn is_noted(context: &str) -> bool {
 
 /// Returns the contexts that have a note.
 pub(crate) fn contexts(notes: &Notes) -> impl Iterator<Item = &str> {
-    notes.keys().filter_map(|key| key.strip_prefix(OF_CONTEXT)).filter(|context| is_noted(context))
+    NOTES.suffixes(notes).into_iter().filter(|context| is_noted(context))
 }
 
 /// Returns the number of ids that restores have skipped.
 pub(crate) fn skipped(notes: &Notes) -> i32 {
-    let number = notes.get(SKIPPED).and_then(|value| value.parse::<u64>().ok());
-    number.map_or(0, |number| number.try_into().unwrap_or(i32::MAX))
+    SKIPPED.get(notes).ok().flatten().unwrap_or(0)
 }

@@ -2,7 +2,9 @@
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::{Append, Decision, Notes, Request, Response, Rights, State, Stats, api::Call, parsed::Cache};
+use crate::{
+    Append, Decision, Notes, Request, Response, Rights, State, Stats, api::Call, note, parsed::Cache,
+};
 
 /// The facts and limits that a registry gets from its node.
 #[derive(Clone, Debug)]
@@ -75,7 +77,10 @@ impl Registry {
     /// The notes may be out of date. The controller then refuses the note for a new id.
     pub fn decide(&self, request: &Request, rights: &dyn Rights, notes: &Notes) -> Decision {
         match Call::new(self, request, rights).decide(notes) {
-            Ok(Decision::Append(append)) => Decision::Append(self.upkeep(notes).unwrap_or(append)),
+            Ok(Decision::Append(append)) => match note::check(notes) {
+                Ok(()) => Decision::Append(self.state().upkeep(notes).unwrap_or(append)),
+                Err(unreadable) => Decision::Respond(unreadable.into()),
+            },
             Ok(Decision::Respond(response)) | Err(response) => Decision::Respond(response),
         }
     }
@@ -84,6 +89,7 @@ impl Registry {
     ///
     /// The driver appends them, and asks again. [`decide`](Self::decide) also returns them before any change.
     pub fn upkeep(&self, notes: &Notes) -> Option<Append> {
+        note::check(notes).ok()?;
         self.state().upkeep(notes)
     }
 

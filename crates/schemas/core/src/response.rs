@@ -1,5 +1,7 @@
 //! Responses, and the one format of errors.
 
+use ottla_config::state::Unreadable;
+
 use crate::{Denied, Operation, json::Object};
 
 /// The `Content-Type` of all responses.
@@ -55,6 +57,12 @@ impl Code {
     pub(crate) fn says(self, message: &str) -> Response {
         let code = self as u16;
         Response::error(if code < 1000 { code } else { code / 100 }, code.into(), message)
+    }
+}
+
+impl From<Unreadable> for Response {
+    fn from(error: Unreadable) -> Self {
+        Code::NotPermitted.says(&format!("The schema registry refuses changes, because {error}."))
     }
 }
 

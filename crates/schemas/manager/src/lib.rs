@@ -11,7 +11,6 @@ mod follow;
 mod http;
 mod link;
 mod local;
-mod notes;
 mod requests;
 mod rights;
 mod topic;
@@ -23,7 +22,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse};
-use ottla_config::{BrokerConfig, MemoryPart, SchemaRegistryConfig};
+use ottla_config::{BrokerConfig, MemoryPart, SchemaRegistryConfig, state::Write};
 use ottla_http::{Entrance, Gate, Site};
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
@@ -54,9 +53,7 @@ const THREADS: usize = 2;
 pub type AskHere = Box<dyn Fn(OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> + Send + Sync>;
 
 /// Tells the bucket how far a restore must skip for these new notes, or returns the reason why it cannot.
-/// Each note has a key and a value.
-pub type StoreCeilings =
-    Box<dyn Fn(&[(String, String)]) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type StoreCeilings = Box<dyn Fn(&[Write]) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Parts of a broker that the registry uses.
 pub struct RegistryParts {
@@ -68,7 +65,7 @@ pub struct RegistryParts {
     pub replicas: Arc<ReplicaManager>,
     /// The metadata.
     pub image: Arc<ImageCell>,
-    /// Creates the topic.
+    /// Creates the topic, and stores the notes.
     pub controller: ActiveController,
     /// Settings of connections to other brokers.
     pub peers: PeerOptions,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
-use ottla_config::{SchemaRegistryConfig, mirror::TopicMirror};
+use ottla_config::{SchemaRegistryConfig, mirror::TopicMirror, state::Write};
 use ottla_metadata::Image;
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchBuilder;
@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use crate::{
     Service,
     follow::LoadedCopy,
-    link::{Failure, Place},
+    link::{Failure, Place, QUICK_TIMEOUT},
     topic,
 };
 
@@ -68,6 +68,20 @@ impl Service {
         }
         append.warnings.iter().for_each(|warning| warn!("{}: {warning}", append.audit));
         Ok(())
+    }
+
+    /// Stores all notes or none. A note that is stored despite an error reserves its id for the next attempt.
+    async fn store_notes(&self, notes: &[Write]) -> Result<(), WriteError> {
+        self.parts.controller.write_state(notes, QUICK_TIMEOUT).await.map_err(|code| match code {
+            ErrorCode::INVALID_UPDATE_VERSION => WriteError::Conflict,
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => WriteError::Refused(
+                "It may not note its ids. Upgrade the controllers, and allow ClusterAction for the brokers"
+                    .into(),
+            ),
+            code => WriteError::Failed(format!(
+                "The controllers have not noted the new ids ({code}). Check that they have a quorum"
+            )),
+        })
     }
 
     async fn append(&self, place: Place, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_config::restored;
 use ottla_replica_manager::{Isolation, OffsetQuery, Replica};
 use ottla_service::spawn_job_on;
 use ottla_share_core::{DeliverySettings, OffsetReset, delivery::SharePartition};
@@ -186,7 +187,8 @@ impl Deliveries {
     /// Applies `share.auto.offset.reset`, unless a restore may have lost the group's start.
     fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
         let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);
-        if self.parts.replicas.image().starts_unknown_groups_early(self.parts.clock.earliest()) {
+        let now = self.parts.clock.earliest();
+        if restored::starts_unknown_groups_early(self.parts.replicas.image().configs.broker_default(), now) {
             return find(OffsetQuery::Earliest);
         }
         // Looked up first, so that a record between the two queries is not skipped.

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
-use ottla_config::{BrokerConfig, Overrides};
+use ottla_config::{BrokerConfig, Overrides, state::Write};
 use ottla_metadata::{Image, ImageCell};
 use ottla_service::Task;
 use ottla_tiered_manager::Tiering;
@@ -51,17 +51,18 @@ impl IdCeilings {
     }
 
     /// Stores the ceilings that these new notes need, beyond those of the present notes. Usually there are
-    /// none, and no request is made. Each note has a key and a value.
+    /// none, and no request is made.
     ///
     /// # Errors
     /// The reason with the remedy: the store fails, this cluster does not own it, or this broker lacks it.
-    pub fn store_for(self: Arc<Self>, notes: &[(String, String)]) -> BoxFuture<'static, Result<(), String>> {
-        let image = self.image.get();
-        let present = image.configs.broker_default();
-        let mut changed = Overrides::clone(present);
-        changed.extend(notes.iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())));
-        let needed = &Ceiling::all_of(&changed) - &Ceiling::all_of(present);
-        Box::pin(async move { self.store(needed).await })
+    pub fn store_for(self: Arc<Self>, notes: &[Write]) -> BoxFuture<'static, Result<(), String>> {
+        let present = self.image.get().configs.broker_default().clone();
+        let mut changed = Overrides::clone(&present);
+        notes.iter().for_each(|write| write.apply(&mut changed));
+        Box::pin(async move {
+            let needed = &Ceiling::all_of(&changed)? - &Ceiling::all_of(&present)?;
+            self.store(needed).await
+        })
     }
 
     /// Starts to store the ceilings of the present notes, which may be older than the bucket. It looks for
@@ -72,7 +73,8 @@ impl IdCeilings {
     }
 
     async fn follow_notes(self: Arc<Self>, tiering: Arc<Tiering>, interval: Duration) {
-        let needed = |image: &Image| Ceiling::all_of(image.configs.broker_default());
+        // If the notes are unreadable, the newer brokers that wrote them store their ceilings.
+        let needed = |image: &Image| Ceiling::all_of(image.configs.broker_default()).unwrap_or_default();
         let mut images = self.image.watch();
         let mut pause = FIRST_PAUSE;
         loop {

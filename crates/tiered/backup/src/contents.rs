@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
 use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
-use ottla_config::{BrokerConfig, SchemaRegistryConfig, kept, table};
+use ottla_config::{BrokerConfig, kept, state, table};
 use ottla_metadata::{Fact, Image, ResourceType, feature};
 use ottla_tiered_manager::guards;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
@@ -70,11 +70,10 @@ pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
     ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() }.into()
 }
 
-/// False for the values of single brokers, and for values that may be secret.
+/// False for the values of single brokers, for values that may be secret, and for local state.
 fn is_lasting(config: &ConfigRecord) -> bool {
     let is_public = || {
-        config.name.starts_with(SchemaRegistryConfig::ID_NOTES)
-            || ottla_config::mirror::is_public_key(&config.name)
+        state::is_backed_up(&config.name)
             || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive())
     };
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
@@ -209,6 +208,9 @@ pub(crate) mod tests {
             config(ResourceType::BROKER, "", "log.preallocate"),
             config(ResourceType::BROKER, "", "listener.name.a.ssl.key.password"),
             config(ResourceType::BROKER, "", "of.a.plugin"),
+            config(ResourceType::BROKER, "", "ottla.state.kept"),
+            config(ResourceType::BROKER, "", "ottla.state.local.a"),
+            config(ResourceType::BROKER, "", "ottla.state.secret.a"),
             config(ResourceType::BROKER, "1", "log.preallocate"),
             DelegationTokenRecord::default().into(),
         ];
@@ -216,7 +218,10 @@ pub(crate) mod tests {
         let (cluster_id, image, _) = decode_metadata(&entries).expect("decodes");
         let keys: Vec<&str> =
             image.configs.iter().flat_map(|(_, values)| values.keys()).map(|key| &**key).collect();
-        assert_eq!((cluster_id.as_str(), keys), ("cluster", vec!["preallocate", "log.preallocate"]));
+        assert_eq!(
+            (cluster_id.as_str(), keys),
+            ("cluster", vec!["preallocate", "log.preallocate", "ottla.state.kept"])
+        );
         assert!(image.security.tokens.is_empty());
         assert_eq!(image.partition("t", 0).map(|one| (one.replicas.len(), one.leader_epoch)), Some((3, 4)));
     }

@@ -107,6 +107,7 @@ impl Plan {
             plan.report_absent();
             plan.read_compacted(bucket).await?;
             plan.choose_positions(bucket, options).await?;
+            plan.skip_schema_ids()?;
             Ok(plan)
         })
     }

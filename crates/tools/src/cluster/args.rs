@@ -96,6 +96,14 @@ pub(super) enum Command {
         /// Id of the broker or controller
         id: NodeId,
     },
+    /// Deletes a part of the state that Ottla keeps in the cluster metadata
+    Forget {
+        /// The part to delete
+        part: super::forget::Part,
+        /// Skips the question
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Prints a script that completes these commands in a shell
     Completions {
         /// Name of the shell

@@ -1,64 +1,90 @@
 //! Measures how long brokers have been down, and log dirs offline.
 //!
 //! The balancer moves to another broker at each restart of its host. So the cluster stores the start of each
-//! outage in a dynamic setting, such as `broker:5:1767225600000,dir:2:1767225700000` (ADR 0064).
+//! outage in its metadata (ADR 0064).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_config::{
+    Overrides,
+    state::{StateKey, Unreadable, Write},
+};
 use ottla_types::{Millis, NodeId};
+use serde::{Deserialize, Serialize};
 
-use crate::{Cluster, Goals, Policy, Resource, Setting};
+use crate::{Cluster, Goals, Policy};
 
 /// Intervals for which a balancer must see an outage itself, before the stored start counts. After a stop of
 /// the whole cluster, the brokers get this time to return.
 const OWN_INTERVALS: i64 = 3;
-/// The kinds of outages, as the setting names them.
-const BROKER: &str = "broker";
-const DIR: &str = "dir";
+/// The key of the outages, among the defaults of all brokers.
+const KEY: StateKey<OutageStarts> = StateKey::new("ottla.state.local.balancer.outages", 1);
+
+/// The part of a broker that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OutageKind {
+    /// The whole broker.
+    Broker,
+    /// One of its log dirs.
+    Dir,
+}
+
+/// The wall clock in ms at which each outage began, by kind and broker.
+pub type OutageStarts = BTreeMap<OutageKind, BTreeMap<NodeId, i64>>;
 
 /// The outages that the cluster has stored.
-#[derive(Clone, Copy, Debug)]
-pub struct Outages<'a> {
-    /// The value of [`Outages::KEY`]. Entries that cannot be read are dropped.
-    pub stored: &'a str,
+#[derive(Clone, Debug)]
+pub struct Outages {
+    /// Their starts.
+    pub stored: OutageStarts,
     /// The time on the wall clock.
     pub wall: Millis,
 }
 
-impl Outages<'_> {
-    /// The configuration key, among the defaults of all brokers.
-    pub const KEY: &'static str = "ottla.balance.outages";
+impl Outages {
+    /// Reads the defaults of all brokers. If the value is unreadable, only the balancer's own timers count.
+    pub fn read(defaults: &Overrides, wall: Millis) -> Self {
+        Self { stored: KEY.get(defaults).ok().flatten().unwrap_or_default(), wall }
+    }
 
-    fn start(&self, kind: &str, id: NodeId) -> Option<i64> {
-        let prefix = format!("{kind}:{id}:");
-        self.stored.split(',').find_map(|entry| entry.strip_prefix(&prefix)?.parse().ok())
+    /// Prepares the write that replaces the starts in `defaults`.
+    ///
+    /// # Errors
+    /// The stored value is unreadable.
+    pub fn write(defaults: &Overrides, starts: &OutageStarts) -> Result<Write, Unreadable> {
+        KEY.write(defaults, (!starts.is_empty()).then_some(starts))
+    }
+
+    fn start(&self, kind: OutageKind, id: NodeId) -> Option<i64> {
+        self.stored.get(&kind)?.get(&id).copied()
     }
 }
 
 /// The time at which this balancer has first seen each outage, by kind and broker.
 #[derive(Debug, Default)]
-pub(super) struct Seen(BTreeMap<(&'static str, NodeId), Millis>);
+pub(super) struct Seen(BTreeMap<(OutageKind, NodeId), Millis>);
 
 impl Seen {
-    /// Adds the outages that have lasted too long to the goals. Returns the change of the stored ones.
+    /// Adds the outages that have lasted too long to the goals. Returns the starts, if they have changed.
     pub(super) fn give_up(
         &mut self,
         cluster: &Cluster,
         policy: &Policy,
-        outages: Outages<'_>,
+        outages: &Outages,
         now: Millis,
         goals: &mut Goals,
-    ) -> Option<Setting> {
+    ) -> Option<OutageStarts> {
         let before = std::mem::take(&mut self.0);
-        let mut entries = Vec::new();
-        let brokers = (BROKER, down(cluster), &mut goals.leaving);
+        let mut starts = OutageStarts::new();
+        let brokers = (OutageKind::Broker, down(cluster), &mut goals.leaving);
         let mut offline = cluster.with_offline_dirs();
         // A broker that does not answer shows no dirs, which does not end their outage.
         let silent = cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id);
-        offline.extend(
-            silent.filter(|id| before.contains_key(&(DIR, *id)) || outages.start(DIR, *id).is_some()),
-        );
-        let dirs = (DIR, offline, &mut goals.failed_dirs);
+        offline.extend(silent.filter(|id| {
+            before.contains_key(&(OutageKind::Dir, *id)) || outages.start(OutageKind::Dir, *id).is_some()
+        }));
+        let dirs = (OutageKind::Dir, offline, &mut goals.failed_dirs);
         for (kind, ids, given_up) in [brokers, dirs] {
             for id in ids {
                 let first = before.get(&(kind, id)).copied().unwrap_or(now);
@@ -71,15 +97,13 @@ impl Seen {
                 if seen_ms.max(stored_ms) >= policy.broker_timeout_ms {
                     given_up.insert(id);
                 }
-                // A quick restart causes no change of the setting.
+                // A quick restart causes no write.
                 if policy.enabled && (stored.is_some() || is_confirmed) && cluster.replicas_on(id) > 0 {
-                    entries.push(format!("{kind}:{id}:{start}"));
+                    starts.entry(kind).or_default().insert(id, start);
                 }
             }
         }
-        let value = (!entries.is_empty()).then(|| entries.join(","));
-        let differs = value.as_deref().unwrap_or("") != outages.stored;
-        differs.then_some(Setting { resource: Resource::Cluster, key: Outages::KEY, value })
+        (starts != outages.stored).then_some(starts)
     }
 }
 

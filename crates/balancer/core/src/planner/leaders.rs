@@ -80,7 +80,7 @@ impl Leaders<'_, '_> {
     fn find_swap(&mut self, from: usize, to: usize) -> Option<(usize, Option<usize>)> {
         let budget = if self.blocked.contains(&(from, to)) { return None } else { self.budget? };
         let model = &*self.model;
-        let offers = |from, to, leads| {
+        let offers = |from, to, leads: bool| {
             let slots = model.candidates(from, to).filter(|&slot| model.leads(slot) == leads);
             let slots = slots.filter(|&slot| !leads || model.home(slot, to).is_none_or(|home| home.in_sync));
             slots.map(|slot| self.scale.offer(model, slot, to)).collect::<Vec<_>>()

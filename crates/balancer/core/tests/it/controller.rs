@@ -1,13 +1,15 @@
 //! A model of a cluster that answers the balancer's requests, by the rules of the real controller.
 
-use ottla_balancer_core::{Actions, Cluster, Partition, Rates, Replica, Resource, Setting, Throttled};
+use ottla_balancer_core::{
+    Actions, Cluster, OutageStarts, Partition, Rates, Replica, Resource, Setting, Throttled,
+};
 use ottla_types::{NodeId, TopicPartition};
 
 /// The true state. A broker's id is its position.
 #[derive(Default)]
 pub(crate) struct Controller {
     pub(crate) cluster: Cluster,
-    pub(crate) outages: String,
+    pub(crate) outages: OutageStarts,
 }
 
 impl Controller {
@@ -69,7 +71,6 @@ impl Controller {
                 let topic = self.cluster.topics.iter_mut().find(|topic| topic.name == *name).unwrap();
                 topic.throttled.0[position(&Throttled::KEYS)] = value.clone().unwrap_or_default();
             }
-            Resource::Cluster => self.outages = value.clone().unwrap_or_default(),
             Resource::Broker(id) => {
                 let rate = value.as_ref().map(|rate| rate.parse().unwrap());
                 self.cluster.brokers[*id as usize].rates.0[position(&Rates::KEYS)] = rate;

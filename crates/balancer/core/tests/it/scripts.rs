@@ -8,8 +8,8 @@ use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_balancer_core::{
-    Actions, Cluster, Continuous, Factor, Goals, Limits, Move, Mover, Outages, Policy, Rates, Reason,
-    Resource, Setting, Throttled, plan,
+    Actions, Cluster, Continuous, Factor, Goals, Limits, Move, Mover, OutageKind, Outages, Policy, Rates,
+    Reason, Resource, Setting, Throttled, plan,
 };
 use ottla_types::{Millis, NodeId, TopicPartition};
 use test_each_file::test_each_path;
@@ -168,7 +168,9 @@ impl Script {
             ("mend", [id, dir]) => {
                 controller.cluster.brokers[id.parse::<usize>()?].dirs[dir.parse::<usize>()?].offline = false
             }
-            ("outages", [text]) => set(Resource::Cluster, Outages::KEY, text),
+            ("outage", [id, start]) => {
+                controller.outages.entry(OutageKind::Broker).or_default().insert(id.parse()?, start.parse()?);
+            }
             ("up", [id]) => controller.cluster.brokers[id.parse::<usize>()?].running = true,
             ("down", [id]) => {
                 let id: NodeId = id.parse()?;
@@ -231,9 +233,9 @@ impl Script {
             self.survey = self.controller.survey();
         }
         let (actions, state): (Actions, _) = if is_tick {
-            let outages = Outages { stored: &self.controller.outages, wall: self.now };
-            let report = self.continuous.step(&self.survey, &self.policy, outages, self.now);
-            report.outages.iter().for_each(|setting| self.controller.set(setting));
+            let outages = Outages { stored: self.controller.outages.clone(), wall: self.now };
+            let report = self.continuous.step(&self.survey, &self.policy, &outages, self.now);
+            self.controller.outages = report.outages.clone().unwrap_or(outages.stored);
             (report.actions.clone(), text::report(&report))
         } else {
             let (actions, progress) =

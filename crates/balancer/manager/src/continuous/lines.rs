@@ -17,7 +17,7 @@ pub(super) struct Lines {
     problems: Vec<Discriminant<Problem>>,
     given_up: BTreeSet<NodeId>,
     failed_dirs: BTreeSet<NodeId>,
-    /// True if the last change of `ottla.balance.outages` has failed.
+    /// True if the last write of the outages has failed.
     is_unstored: bool,
     nearly_full: Vec<NodeId>,
     error: Option<ErrorCode>,
@@ -89,10 +89,10 @@ impl Lines {
         }
     }
 
-    pub(super) fn stored(&mut self, outcome: Result<(), Error>) {
+    pub(super) fn stored(&mut self, outcome: Result<(), String>) {
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_unstored, outcome.is_err()), outcome) {
             warn!(
-                "The balancer cannot change ottla.balance.outages: {error}. It tries again. Until then, the \
+                "The balancer cannot store the outages: {error}. It tries again. Until then, the \
                  timeout of a dead broker begins anew when another broker takes over"
             );
         }

@@ -4,7 +4,7 @@ use ottla_codec::persisted::metadata::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
     DelegationTokenRecord, MetadataRecord,
 };
-use ottla_config::{Scope, mirror, table};
+use ottla_config::{Scope, state, table};
 use ottla_metadata::{Image, ResourceType};
 use ottla_security_core::{
     acl::{Operation, ResourceKind},
@@ -137,7 +137,7 @@ fn config(record: &ConfigRecord, changes: &mut Changes) {
     };
     // An unknown key may be a plugin's secret. A URL may have a password or a signature.
     let is_secret = |value: &str| {
-        key.map_or(!mirror::is_public_key(name), |key| key.kind.is_sensitive())
+        key.map_or(!state::is_public(name), |key| key.kind.is_sensitive())
             || (name.ends_with("url") && value.contains(['@', '?']))
     };
     let unpadded = record.value.as_deref().filter(|value| value.len() > SHORT_VALUE).map(without_padding);

@@ -14,7 +14,7 @@ use crate::State;
 pub(super) fn check(state: &State, resource: &ConfigResource, changes: &[Setting]) -> Result<(), ApiError> {
     let owner = TopicMirror::of(state.image.configs.get(resource)).filter(|it| it.state.is_copy());
     let Some(TopicMirror { name, .. }) = owner else { return Ok(()) };
-    let mirror = Mirror::all(&state.image).remove(&*name).unwrap_or_default();
+    let mirror = Mirror::find(&state.image, &name)?.unwrap_or_default();
     let keys: Vec<&str> = changes.iter().filter(|it| it.written).map(|it| it.name.as_str()).collect();
     let Some(key) = first_copied(&mirror.values, &keys) else { return Ok(()) };
     Err(invalid_config(format!(

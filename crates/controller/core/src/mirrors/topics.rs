@@ -14,14 +14,16 @@ use ottla_codec::{
     persisted::metadata::MetadataRecord,
     text::wire,
 };
-use ottla_config::mirror::{self, NAME, STATE, TopicMirror};
+use ottla_config::{
+    mirror::{SWITCH, TOPIC, TopicMirror},
+    state::Write,
+};
 use ottla_metadata::{ConfigResource, Fact, Partition, Topic, partition_record};
 use ottla_mirror_state::{
     Consent, EPOCH_GAP, MAX_SOURCE_EPOCH, TopicCopy,
-    stored::{self, MirroredTopic},
-    to_json,
+    stored::{self, COMPLETE, CONSENTS, DRAINED, MirroredTopic, PARTITIONS_PER_KEY},
 };
-use ottla_types::{ApiError, FinishedSwitch, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
+use ottla_types::{ApiError, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
 
 use super::{Outcome, outcome, refusal};
 use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, quoted};
@@ -74,13 +76,14 @@ impl DecisionBuilder<'_, '_> {
         if wanted.sealed_epoch < copy.start_epoch {
             return Err(refusal(format!("{} may still have an open transaction", topic.name)));
         }
-        let current = [NAME, STATE, stored::SINCE, stored::START_EPOCH, stored::SOURCE_ID];
-        let is_outdated = |key: &str| mirror::is_key(key) && !current.contains(&key);
-        self.remove_hidden(&ConfigResource::topic(topic.name.clone()), &is_outdated);
-        self.set_topic_key(&topic.name, STATE, MirrorState::Mirroring.name());
-        self.set_topic_key(&topic.name, stored::SOURCE_ID, &wanted.source_id);
+        let configs = self.image().topic_config(&topic.name).clone();
+        self.write_topic(&topic.name, stored::clear_partitions(&configs)?)?;
+        self.write_topic(&topic.name, [SWITCH.write(&configs, None)?])?;
         // The last transactions may have committed offsets, which the source's must replace.
-        self.set_topic_key(&topic.name, stored::SINCE, &self.ctx.wall.0.to_string());
+        let since = self.ctx.wall.0;
+        let source_id = Some(wanted.source_id.clone());
+        let state = MirrorState::Mirroring;
+        self.change_copy(&topic.name, |old| TopicMirror { state, since, source_id, own_epoch: None, ..old })?;
         self.raise_all_epochs(topic, epoch.max(next_epoch(topic)));
         Ok(())
     }
@@ -97,16 +100,21 @@ impl DecisionBuilder<'_, '_> {
             .with_configs(configs.collect());
         let response = self.create_topics(&CreateTopicsRequest::default().with_topics(vec![topic]));
         response.topics.iter().try_for_each(|it| outcome(it.error_code, it.error_message.as_deref()))?;
-        self.join_mirror(mirror, &wanted.name, MirrorState::Mirroring);
-        self.set_topic_key(&wanted.name, stored::SOURCE_ID, &wanted.source_id);
-        Ok(())
+        let copy = TopicMirror {
+            since: self.ctx.wall.0,
+            source_id: Some(wanted.source_id.clone()),
+            ..TopicMirror::new(mirror, MirrorState::Mirroring)
+        };
+        self.store_copy(&wanted.name, &copy)
     }
 
     fn update_copy(&mut self, topic: &Topic, wanted: &TopicCopy) -> Outcome {
         self.facts.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
         let reached = wanted.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
-        for (key, value) in stored::complete_values(reached.unwrap_or_default(), self.ctx.wall) {
-            self.set_topic_key(&topic.name, &key, &value);
+        let values = stored::complete_values(reached.unwrap_or_default(), self.ctx.wall);
+        for (chunk, value) in values.iter().enumerate() {
+            let write = COMPLETE.at(chunk).write(self.image().topic_config(&topic.name), Some(value))?;
+            self.write_topic(&topic.name, [write])?;
         }
         let count = wanted.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
         if count > topic.partition_count() {
@@ -117,38 +125,37 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    fn join_mirror(&mut self, mirror: &str, topic: &str, state: MirrorState) {
-        self.set_topic_key(topic, NAME, mirror);
-        self.set_topic_key(topic, STATE, state.name());
-        self.set_topic_key(topic, stored::SINCE, &self.ctx.wall.0.to_string());
-    }
-
     pub(super) fn start_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
         self.check_all_know_mirrors()?;
         for name in BTreeSet::from_iter(names) {
             let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
             let topic = topic.ok_or_else(|| refusal(format!("{} cannot become a copy", quoted(name))))?;
-            match TopicMirror::of(self.image().topic_config(name)) {
-                Some(it) if it.state.precedes_switch() && *it.name == *mirror => continue,
+            let old = match TopicMirror::of(self.image().topic_config(name)) {
+                Some(it) if it.state.precedes_switch() && it.name == mirror => continue,
                 Some(it) if it.state.is_read_only() => {
                     return Err(refusal(format!("{name} is {} in the mirror {}", it.state.name(), it.name)));
                 }
-                _ => {}
-            }
-            self.join_mirror(mirror, name, MirrorState::Starting);
+                old => old,
+            };
             // The last markers get this epoch, so it must stay below those that the source has written.
             let epoch = highest_epoch(&topic).saturating_add(1);
-            self.set_topic_key(name, stored::START_EPOCH, &epoch.to_string());
+            let copy = TopicMirror {
+                since: self.ctx.wall.0,
+                start_epoch: Some(epoch),
+                own_epoch: old.as_ref().and_then(|it| it.own_epoch),
+                source_id: old.and_then(|it| it.source_id),
+                ..TopicMirror::new(mirror, MirrorState::Starting)
+            };
+            self.store_copy(name, &copy)?;
             self.raise_all_epochs(&topic, epoch);
         }
-        self.set_mirror_key(mirror, stored::STOPPED, None);
-        Ok(())
+        self.set_stopped(mirror, false)
     }
 
     pub(super) fn set_copy_states(&mut self, mirror: &str, names: &[String], state: MirrorState) -> Outcome {
         for name in BTreeSet::from_iter(names) {
             self.find_copy(mirror, name)?;
-            self.set_topic_key(name, STATE, state.name());
+            self.change_copy(name, |old| TopicMirror { state, ..old })?;
         }
         Ok(())
     }
@@ -162,16 +169,16 @@ impl DecisionBuilder<'_, '_> {
         {
             if state == MirrorState::Starting {
                 // Nothing was copied, so the open transactions are this cluster's, and must not be aborted.
-                self.set_topic_key(&topic.name, STATE, MirrorState::Stopped.name());
+                self.change_copy(&topic.name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
                 continue;
             }
             let epoch = next_epoch(&topic);
-            self.set_topic_key(&topic.name, STATE, MirrorState::Stopping.name());
-            self.set_topic_key(&topic.name, stored::OWN_EPOCH, &epoch.to_string());
+            let state = MirrorState::Stopping;
+            self.change_copy(&topic.name, |old| TopicMirror { state, own_epoch: Some(epoch), ..old })?;
             self.raise_all_epochs(&topic, epoch);
         }
         if copies.is_empty() {
-            self.set_mirror_key(mirror, stored::STOPPED, Some("true"));
+            self.set_stopped(mirror, true)?;
         }
         Ok(())
     }
@@ -191,8 +198,9 @@ impl DecisionBuilder<'_, '_> {
                 )));
             };
             if copy.state.is_copy() {
-                for (key, value) in stored::drained_values(ends) {
-                    self.set_topic_key(name, &key, &value);
+                for (chunk, ends) in ends.chunks(PARTITIONS_PER_KEY).map(<[_]>::to_vec).enumerate() {
+                    let write = DRAINED.at(chunk).write(self.image().topic_config(name), Some(&ends))?;
+                    self.write_topic(name, [write])?;
                 }
             }
         }
@@ -200,13 +208,12 @@ impl DecisionBuilder<'_, '_> {
     }
 
     pub(super) fn finish_copies(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> Outcome {
-        let old_ids = stored::old_producer_ids(self.image()).unwrap_or(i64::MAX);
+        let old_ids = stored::old_producer_ids(self.image());
         for (name, own_epoch) in topics {
             if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, *own_epoch) {
-                let switch =
-                    FinishedSwitch { own_epoch: *own_epoch, partitions: topic.partition_count(), old_ids };
-                self.set_topic_key(name, mirror::SWITCH, &switch.text());
-                self.set_topic_key(name, STATE, MirrorState::Stopped.name());
+                let switch = (*own_epoch, topic.partition_count(), old_ids);
+                self.write_topic(name, [SWITCH.write(self.image().topic_config(name), Some(&switch))?])?;
+                self.change_copy(name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
             }
         }
         Ok(())
@@ -214,10 +221,11 @@ impl DecisionBuilder<'_, '_> {
 
     pub(super) fn cancel_switch(&mut self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Outcome {
         if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, own_epoch) {
-            self.remove_hidden(&ConfigResource::topic(name), &stored::is_switch_key);
-            self.set_topic_key(name, STATE, MirrorState::Mirroring.name());
+            self.write_topic(name, DRAINED.clear(self.image().topic_config(name))?)?;
+            let state = MirrorState::Mirroring;
+            self.change_copy(name, |old| TopicMirror { state, own_epoch: None, ..old })?;
             self.raise_all_epochs(&topic, next_epoch(&topic));
-            self.set_mirror_key(mirror, stored::STOPPED, None);
+            self.set_stopped(mirror, false)?;
         }
         Ok(())
     }
@@ -230,11 +238,8 @@ impl DecisionBuilder<'_, '_> {
     pub(super) fn store_consents(&mut self, mirror: &str, consents: &[(String, i32, Consent)]) -> Outcome {
         for (name, index, consent) in consents {
             if self.find_copy(mirror, name)?.topic.partition(*index).is_some() {
-                self.set_topic_key(
-                    name,
-                    &stored::consent_key(*index),
-                    &String::from_utf8_lossy(&to_json(consent)),
-                );
+                let write = CONSENTS.at(index).write(self.image().topic_config(name), Some(consent))?;
+                self.write_topic(name, [write])?;
             }
         }
         Ok(())
@@ -274,7 +279,16 @@ impl DecisionBuilder<'_, '_> {
         self.add(partition_record(topic, index, &Partition { leader_epoch, partition_epoch, ..old.clone() }));
     }
 
-    fn set_topic_key(&mut self, topic: &str, key: &str, value: &str) {
-        self.set_hidden(&ConfigResource::topic(topic), key, Some(value));
+    fn change_copy(&mut self, topic: &str, change: impl FnOnce(TopicMirror) -> TopicMirror) -> Outcome {
+        let old = TOPIC.get(self.image().topic_config(topic))?;
+        old.map_or(Ok(()), |old| self.store_copy(topic, &change(old)))
+    }
+
+    fn store_copy(&mut self, topic: &str, copy: &TopicMirror) -> Outcome {
+        self.write_topic(topic, [TOPIC.write(self.image().topic_config(topic), Some(copy))?])
+    }
+
+    fn write_topic(&mut self, topic: &str, writes: impl IntoIterator<Item = Write>) -> Outcome {
+        self.write_state(&ConfigResource::topic(topic), writes)
     }
 }

@@ -1,6 +1,6 @@
 //! Requests that this node sends to the active controller for itself.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, time::Duration};
 
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use ottla_client::Error;
@@ -13,11 +13,13 @@ use ottla_codec::{
         IncrementalAlterConfigsRequest, OttlaAlterMirrorRequest, create_topics_request::CreatableTopic,
     },
 };
-use ottla_controller_core::Controller;
+use ottla_config::state::Write;
+use ottla_controller_core::{Controller, state_request};
 use ottla_net::peer::{Peer, PeerError};
 use ottla_replica_manager::ControllerLink;
 use ottla_state_machine::Ask;
 use ottla_types::ErrorCode;
+use tokio::time::timeout;
 
 use super::{ActiveController, Channel, Question};
 use crate::quorum::{Quorum, submit};
@@ -74,6 +76,25 @@ impl ActiveController {
             match ErrorCode(result.error_code) {
                 ErrorCode::TOPIC_ALREADY_EXISTS => Ok(false),
                 code => Error::check(code.0, result.error_message.as_deref()).map(|()| true),
+            }
+        }))
+    }
+
+    /// Makes all these writes of Ottla's own state or none, and waits until this node's metadata has them.
+    ///
+    /// # Errors
+    /// INVALID_UPDATE_VERSION if a key has changed since it was read, and REQUEST_TIMED_OUT after `limit`.
+    /// The writes may take effect despite an error.
+    pub fn write_state(
+        &self,
+        writes: &[Write],
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<(), ErrorCode>> {
+        Box::pin(timeout(limit, self.send(state_request(writes))).map(|answer| {
+            let response = answer.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
+            match response.responses.first().map(|it| ErrorCode(it.error_code)) {
+                Some(ErrorCode::NONE) => Ok(()),
+                code => Err(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),
             }
         }))
     }

@@ -52,7 +52,6 @@ pub(crate) fn configure(settings: &[Setting]) -> Command {
     let resources = configs.into_iter().map(|(resource, configs)| {
         let (kind, name) = match resource {
             Resource::Topic(name) => (ResourceType::TOPIC, wire(name)),
-            Resource::Cluster => (ResourceType::BROKER, wire("")),
             Resource::Broker(id) => (ResourceType::BROKER, wire(&id.to_string())),
         };
         AlterConfigsResource::default()

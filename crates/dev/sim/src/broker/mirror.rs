@@ -147,7 +147,7 @@ impl Port {
 
     async fn answer(self, (to, id): Client, action: Action) {
         let status = match action {
-            _ if Mirror::all(&*self.image().await).is_empty() => None,
+            _ if Mirror::names(&*self.image().await).is_empty() => None,
             Action::CopyTopics => self.copy_topics().await,
             Action::CopyOffsets => self.copy_offsets(true).await,
             Action::Measure => self.measure().await,
@@ -178,7 +178,7 @@ impl Port {
 
     /// Asks any broker of the source for its metadata. The ports in `bootstrap.servers` are the brokers' ids.
     async fn refresh(&self) -> Option<Arc<Image>> {
-        let mirror = Mirror::all(&*self.image().await).remove(MIRROR)?;
+        let mirror = Mirror::find(&*self.image().await, MIRROR).expect("one version")?;
         let servers = mirror.values["bootstrap.servers"].split([',', ':']);
         let brokers: Vec<Addr> = servers.filter_map(|port| port.parse().ok()).collect();
         let first = self.with(|_, env| env.rng.index(12)).await;

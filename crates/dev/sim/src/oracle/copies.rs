@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_config::mirror::STATE;
+use ottla_config::mirror::TOPIC;
 use ottla_groups::Record;
 use ottla_storage_core::Marker;
-use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+use ottla_types::{LeaderEpoch, MirrorState, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use super::{Disks, Oracle, Violation, compaction::has_removed, partition::History, wrong};
 use crate::{
@@ -97,7 +97,11 @@ impl Oracle {
     /// True if the topic exists, and the committed metadata lets clients write to it.
     pub(crate) fn is_writable(&self, topic: &str) -> bool {
         self.image.topic(topic).is_some()
-            && self.image.configs.topic_value(topic, STATE).is_none_or(|state| &**state == "STOPPED")
+            && self.mirror_state(topic).is_none_or(|state| state == MirrorState::Stopped)
+    }
+
+    fn mirror_state(&self, topic: &str) -> Option<MirrorState> {
+        TOPIC.get(self.image.topic_config(topic)).expect("one version").map(|mirror| mirror.state)
     }
 
     /// True if this cluster has owned the partition in that leader epoch.
@@ -117,8 +121,7 @@ impl Oracle {
 
     pub(super) fn note_writable_epochs(&mut self) {
         for topic in self.image.topics.iter() {
-            let is_starting =
-                self.image.configs.topic_value(&topic.name, STATE).is_some_and(|it| &**it == "STARTING");
+            let is_starting = self.mirror_state(&topic.name) == Some(MirrorState::Starting);
             if is_starting || self.is_writable(&topic.name) {
                 for (partition, assigned) in topic.iter() {
                     let tp = TopicPartitionId { topic: topic.id, partition };

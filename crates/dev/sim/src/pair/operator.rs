@@ -86,7 +86,7 @@ impl Pair<'_> {
     fn start_mirror(&mut self) -> Result<(), Violation> {
         self.cut_until = 0;
         COPIERS.for_each(|addr| self.standby().remove_client(addr));
-        if Mirror::all(&self.standby().oracle.image).is_empty() {
+        if Mirror::names(&self.standby().oracle.image).is_empty() {
             let servers: Vec<_> =
                 self.source().known.brokers.iter().map(|id| format!("simulated:{id}")).collect();
             let values = [("bootstrap.servers".to_owned(), servers.join(","))];

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use ottla_config::restored;
 use ottla_coordinator_manager::{
     Outcome,
     groups::{FetchedPartition, OffsetFetchAnswer},
@@ -28,8 +29,10 @@ pub(super) struct Restored {
 impl Restored {
     /// Returns `None` unless a restore has made the cluster. `now` is the wall clock.
     pub(super) fn of(image: &Arc<Image>, now: Millis) -> Option<Self> {
-        let at = image.restored_at()?;
-        Some(Self { image: image.clone(), at, includes_unknown: image.starts_unknown_groups_early(now) })
+        let defaults = image.configs.broker_default();
+        let at = Millis(restored::AT.get(defaults).ok()??);
+        let includes_unknown = restored::starts_unknown_groups_early(defaults, now);
+        Some(Self { image: image.clone(), at, includes_unknown })
     }
 
     /// Raises the positions in a reply to the log starts, for which it asks the leaders.

@@ -195,7 +195,7 @@ impl Call<'_> {
             )));
         }
         let note = match state.reserve(notes, context, *id, &version.content) {
-            Ok(note) => note,
+            Ok(new) => new.map(|new| note::write(notes, context, new)).transpose()?,
             Err(skip) => return Ok(*skip),
         };
         if context != DEFAULT_CONTEXT && state.value(Kind::Context, context).is_none() {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ottla_config::schema_ids::{Note, SKIPPED};
+
 use super::{State, upkeep::mark_at};
 use crate::{
     Append, Notes,
     content::Content,
-    note::{self, Note},
+    note,
     subject::{DEFAULT_CONTEXT, FLOOR_CONTEXT, MAX_CONTEXTS},
 };
 
@@ -47,7 +49,7 @@ impl State {
 
     /// Returns the id that is noted for this schema, if the topic still lacks it.
     pub(crate) fn reserved_id(&self, notes: &Notes, context: &str, content: &Content) -> Option<i32> {
-        let noted = Note::of(notes, context);
+        let noted = note::of(notes, context);
         let (id, _) = noted.last.as_ref().filter(|(_, schema)| *schema == note::fingerprint(content))?;
         matches!(self.compare(context, &noted), Finding::LacksLast).then_some(*id)
     }
@@ -62,19 +64,18 @@ impl State {
         context: &str,
         id: i32,
         content: &Content,
-    ) -> Result<Option<(String, String)>, Box<Append>> {
+    ) -> Result<Option<Note>, Box<Append>> {
         let is_stored = self.versions.users(context, id).next().is_some();
         if is_stored || self.reserved_id(notes, context, content) == Some(id) {
             return Ok(None);
         }
-        let noted = Note::of(notes, context);
+        let noted = note::of(notes, context);
         let Finding::Whole(now) = self.compare(context, &noted) else {
             let awaited_id = noted.last.as_ref().map(|(id, _)| *id);
             return Err(Append { awaited_id, ..self.skip(context, &noted) }.into());
         };
         let last = Some((id, note::fingerprint(content)));
-        let new = Note { highest: now.highest.max(id), count: now.count + 1, last, ..now };
-        Ok(Some(new.after(&noted, context)))
+        Ok(Some(Note { highest: now.highest.max(id), count: now.count + 1, last, ..now }))
     }
 
     /// Returns the mark that lies above all noted ids of a context.
@@ -99,7 +100,7 @@ impl State {
         let known = self.versions.contexts().keys().map(|name| &**name).filter(|name| *name != FLOOR_CONTEXT);
         let contexts: BTreeSet<_> = known.chain(note::contexts(notes)).chain([DEFAULT_CONTEXT]).collect();
         let marks = contexts.into_iter().map(|context| {
-            let highest = self.versions.highest_id(context).max(Note::of(notes, context).highest);
+            let highest = self.versions.highest_id(context).max(note::of(notes, context).highest);
             mark_at(context, highest.max(skipped).saturating_add(1))
         });
         let records = marks.chain([mark_at(FLOOR_CONTEXT, skipped)]).collect();
@@ -113,7 +114,7 @@ impl State {
     /// Returns the mark for the first context that has lost records.
     pub(super) fn skip_after_loss(&self, notes: &Notes) -> Option<Append> {
         note::contexts(notes).find_map(|context| {
-            let noted = Note::of(notes, context);
+            let noted = note::of(notes, context);
             matches!(self.compare(context, &noted), Finding::Lost).then(|| self.skip(context, &noted))
         })
     }
@@ -122,16 +123,16 @@ impl State {
     pub(super) fn renew_notes(&self, notes: &Notes) -> Option<Append> {
         let contexts = self.versions.contexts().keys().filter(|context| note::is_noted(context));
         let renewed = contexts.take(MAX_CONTEXTS + 1).filter_map(|context| {
-            let noted = Note::of(notes, context);
+            let noted = note::of(notes, context);
             let Finding::Whole(now) = self.compare(context, &noted) else { return None };
             let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
-            differs.then(|| now.after(&noted, context))
+            differs.then(|| note::write(notes, context, now))
         });
         // The other notes copy this number. With a lower one, they would seem older than a restore.
         let notes = if self.floor() > note::skipped(notes) {
-            vec![(note::SKIPPED.into(), self.floor().to_string())]
+            vec![SKIPPED.write(notes, Some(&self.floor())).ok()?]
         } else {
-            renewed.collect()
+            renewed.collect::<Result<_, _>>().ok()?
         };
         (!notes.is_empty()).then(|| Append { notes, ..self.own_append(Vec::new(), "note the ids".into()) })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_config::schema_ids::SKIPPED;
 use ottla_schemas_core::{
     AllRights, Append, Decision, MAX_APPEND_BYTES, Notes, Record, Registry, Request, Response, Rights,
     Settings, State,
@@ -35,16 +36,16 @@ pub(crate) fn read(registry: &Registry, target: &str) -> Response {
     }
 }
 
-/// The key that a restore sets.
-pub(crate) const SKIPPED: &str = "ottla.schema.ids.skipped";
+/// Stores the number of ids that all restores have skipped.
+pub(crate) fn restore(notes: &mut Notes, skipped: i32) {
+    SKIPPED.write(notes, Some(&skipped)).unwrap().apply(notes);
+}
 
 /// Stores the notes of an append as the controller does. False after a conflict.
 pub(crate) fn store_notes(notes: &mut Notes, append: &Append) -> bool {
-    let number = |value: &str| value.split(',').next().unwrap().parse::<i64>().unwrap();
-    let grows = |(key, new): &(String, String)| notes.get(&**key).is_none_or(|old| number(new) > number(old));
-    let is_accepted = append.notes.iter().all(grows);
+    let is_accepted = append.notes.iter().all(|write| notes.get(&write.key) == write.expected.as_ref());
     if is_accepted {
-        notes.extend(append.notes.iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())));
+        append.notes.iter().for_each(|write| write.apply(notes));
     }
     is_accepted
 }
@@ -98,7 +99,7 @@ impl Log {
         let mut view: Vec<_> = targets.iter().map(|it| format!("{it} {}", read(registry, it).body)).collect();
         // The first notes have the highest id of each context.
         let notes = registry.upkeep(&Notes::new()).unwrap_or_default().notes;
-        view.extend(notes.into_iter().map(|(key, value)| format!("{key} {value}")));
+        view.extend(notes.iter().map(|write| format!("{write:?}")));
         view
     }
 }

@@ -9,7 +9,7 @@ use ottla_schemas_core::{AllRights, Append, Decision, Notes, Registry};
 use serde_json::json;
 
 use crate::{
-    log::{Log, SKIPPED, json, request, settings, store_notes},
+    log::{Log, json, request, restore, settings, store_notes},
     size::sized,
 };
 
@@ -27,7 +27,7 @@ struct World {
     old_notes: Notes,
     /// The parts of a backup are from different moments.
     backup: (Log, Notes),
-    restores: usize,
+    restores: i32,
     /// An append whose notes are stored, and whose records are late.
     late: Option<Append>,
     /// The schema of each context and id that has ever been in the log.
@@ -131,7 +131,7 @@ impl World {
     fn restore(&mut self) {
         (self.log, self.notes) = self.backup.clone();
         self.restores += 1;
-        self.notes.insert(SKIPPED.into(), (self.restores * 1_000_000).to_string().into());
+        restore(&mut self.notes, self.restores * 1_000_000);
         self.old_notes = self.notes.clone();
         self.late = None;
     }

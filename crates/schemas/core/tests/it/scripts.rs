@@ -6,7 +6,7 @@
 //! - `COMPACT` compacts the whole log, drops its tombstones, and loads it anew.
 //! - `UPKEEP` appends the registry's own records.
 //! - `LOSE OFFSET...` removes records, and loads the log anew. `NOTES` prints the notes.
-//! - `FORGET` deletes all notes.
+//! - `FORGET` deletes all notes. `NEWER KEY` stores a note in the format of a newer version.
 //! - `RESTORE NUMBER` notes how many ids all restores have skipped.
 //! - `SKIPPED` prints the number of skipped records.
 //!
@@ -20,7 +20,7 @@ use ottla_schemas_core::{Notes, Operation, Registry, Resource};
 use serde_json::Value;
 use test_each_file::test_each_path;
 
-use crate::log::{Node, SKIPPED, request, settings};
+use crate::log::{Node, request, restore, settings};
 
 test_each_path! { in "crates/schemas/core/tests/golden" => run }
 
@@ -101,9 +101,13 @@ impl Runner for Script {
                 }
                 node.registry = Registry::new(settings(), node.log.load());
             }
-            "NOTES" => response = format!("{:?}", node.notes),
+            "NOTES" => {
+                let lines: Vec<_> = node.notes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                response = lines.join("\n");
+            }
             "FORGET" => node.notes.clear(),
-            "RESTORE" => drop(node.notes.insert(SKIPPED.into(), rest.into())),
+            "RESTORE" => restore(&mut node.notes, rest.parse()?),
+            "NEWER" => drop(node.notes.insert(rest.into(), "2:{}".into())),
             "SKIPPED" => response = node.registry.stats().skipped_records.to_string(),
             method => response = self.send(method, rest, context)?,
         }

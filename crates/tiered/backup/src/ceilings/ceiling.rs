@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{Overrides, SchemaRegistryConfig};
+use ottla_config::{
+    Overrides, SchemaRegistryConfig,
+    schema_ids::{self, NOTES, Note, SKIPPED},
+    state::{Unreadable, Write},
+};
 
 /// Number of ids that each restore skips.
-const SKIPPED_BY_RESTORE: i64 = 1_000_000;
+const SKIPPED_BY_RESTORE: i32 = 1_000_000;
 /// Ceilings are multiples of this number. So after a restore, contexts with few ids need no new ceiling.
-const STEP: i64 = SKIPPED_BY_RESTORE / 2;
+const STEP: i64 = SKIPPED_BY_RESTORE as i64 / 2;
 /// A name of over twice this size gets a slash after so many bytes, because file names have a limit.
 const PIECE_BYTES: usize = 100;
 
@@ -26,21 +30,20 @@ impl Ceiling {
     }
 
     /// Returns the ceilings above the ids in these dynamic defaults. There are none without a note.
-    pub(crate) fn all_of(defaults: &Overrides) -> BTreeSet<Self> {
-        if !defaults.keys().any(|key| key.starts_with(SchemaRegistryConfig::ID_NOTES)) {
-            return BTreeSet::new();
+    pub(crate) fn all_of(defaults: &Overrides) -> Result<BTreeSet<Self>, Unreadable> {
+        if !schema_ids::is_used(defaults) {
+            return Ok(BTreeSet::new());
         }
-        let skipped = skipped(defaults);
-        let common = Self::above(None, skipped);
-        let own = defaults.iter().filter_map(|(key, note)| {
-            let context = key
-                .strip_prefix(SchemaRegistryConfig::CONTEXT_NOTES)
-                .filter(|context| is_context(context))?;
+        let skipped = SKIPPED.get(defaults)?.unwrap_or(0);
+        let common = Self::above(None, skipped.into());
+        let notes = NOTES.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
+        let own = notes.filter_map(|(context, note)| {
             // No schema has the id of a mark. So a permanent deletion, which writes one, needs no store.
-            let highest = highest_id(note, skipped) - i64::from(ends_with_mark(note, skipped));
+            let ends_with_mark = note.skipped >= skipped && note.mark == note.highest;
+            let highest = i64::from(note.after_restores(skipped).highest) - i64::from(ends_with_mark);
             (highest >= common.below).then(|| Self::above(Some(context.to_owned()), highest))
         });
-        own.chain([common.clone()]).collect()
+        Ok(own.chain([common.clone()]).collect())
     }
 
     fn above(context: Option<String>, id: i64) -> Self {
@@ -72,49 +75,27 @@ impl Ceiling {
 
 /// Returns the notes with which a restored cluster continues above the bucket's `ceilings`, and above the
 /// notes in the backup's `defaults`. They replace or complete those.
-pub(crate) fn notes_after_restore(defaults: &Overrides, ceilings: &BTreeSet<Ceiling>) -> Overrides {
-    let mut earlier = skipped(defaults);
-    let mut notes = Overrides::new();
+pub(crate) fn notes_after_restore(
+    defaults: &Overrides,
+    ceilings: &BTreeSet<Ceiling>,
+) -> Result<Vec<Write>, Unreadable> {
+    let mut skipped = SKIPPED.get(defaults)?.unwrap_or(0);
+    let mut writes = Vec::new();
     // The order of the set puts the common ceilings first, and each context's highest one last.
     for Ceiling { context, below } in ceilings {
+        // With the ids that this restore skips, this is half a million above the ceiling.
+        let highest = i32::try_from(below - STEP).unwrap_or(i32::MAX);
         let Some(context) = context else {
-            earlier = earlier.max(below - STEP);
+            skipped = skipped.max(highest);
             continue;
         };
-        let key = format!("{}{context}", SchemaRegistryConfig::CONTEXT_NOTES);
-        // With the skipped ids, this is half a million above the ceiling.
-        let highest = below - STEP;
-        if defaults.get(key.as_str()).is_none_or(|note| highest_id(note, earlier) < highest) {
-            notes.insert(key.into(), format!("1,{earlier},{highest},0,0").into());
+        let key = NOTES.at(context);
+        if key.get(defaults)?.is_none_or(|note| note.after_restores(skipped).highest < highest) {
+            writes.push(key.write(defaults, Some(&Note { skipped, highest, ..Note::default() }))?);
         }
     }
-    let skipped = (earlier + SKIPPED_BY_RESTORE).to_string();
-    notes.insert(SchemaRegistryConfig::SKIPPED_IDS.into(), skipped.into());
-    notes
-}
-
-/// Returns the number of ids that all restores together have skipped.
-fn skipped(defaults: &Overrides) -> i64 {
-    let number = defaults.get(SchemaRegistryConfig::SKIPPED_IDS).and_then(|it| it.parse::<u64>().ok());
-    number.map_or(0, |number| i32::try_from(number).unwrap_or(i32::MAX).into())
-}
-
-/// Returns the highest id of a context after restores have `skipped` ids in all. The second and third number
-/// of its note are the skipped ids and the highest id of its time.
-fn highest_id(note: &str, skipped: i64) -> i64 {
-    let [earlier, highest] = [1, 2].map(|index| number(note, index));
-    if earlier < skipped { (highest.max(earlier) + skipped - earlier).min(i32::MAX.into()) } else { highest }
-}
-
-/// True if the highest id of a note is its mark, the fourth number, and no restore has followed the note.
-fn ends_with_mark(note: &str, skipped: i64) -> bool {
-    let [earlier, highest, mark] = [1, 2, 3].map(|index| number(note, index));
-    earlier >= skipped && mark == highest
-}
-
-/// Returns a number of a note. An unreadable one counts as 0.
-fn number(note: &str, index: usize) -> i64 {
-    note.split(',').nth(index).and_then(|it| it.parse::<i32>().ok()).unwrap_or(0).max(0).into()
+    writes.push(SKIPPED.write(defaults, Some(&skipped.saturating_add(SKIPPED_BY_RESTORE)))?);
+    Ok(writes)
 }
 
 /// True if the registry can give ids in this context. Such a text is safe in a name.
@@ -126,14 +107,30 @@ fn is_context(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Returns dynamic defaults. The keys lack the common beginning of notes.
-    fn notes(notes: &[(&str, &str)]) -> Overrides {
-        let key = |end: &str| format!("{}{end}", SchemaRegistryConfig::ID_NOTES).into();
-        notes.iter().map(|(end, value)| (key(end), (*value).into())).collect()
+    /// Returns dynamic defaults with the highest id and the mark of each context. They predate all restores.
+    fn notes(contexts: &[(&str, i32, i32)]) -> Overrides {
+        let mut defaults = Overrides::new();
+        for &(context, highest, mark) in contexts {
+            let note = Note { highest, mark, ..Note::default() };
+            NOTES.at(context).write(&defaults, Some(&note)).expect("not set").apply(&mut defaults);
+        }
+        defaults
+    }
+
+    fn skips(mut defaults: Overrides, number: i32) -> Overrides {
+        SKIPPED.write(&defaults, Some(&number)).expect("readable").apply(&mut defaults);
+        defaults
+    }
+
+    fn restored(mut defaults: Overrides, ceilings: &[&str]) -> Overrides {
+        let writes = notes_after_restore(&defaults, &parse(ceilings)).expect("readable");
+        writes.iter().for_each(|write| write.apply(&mut defaults));
+        defaults
     }
 
     fn names(defaults: &Overrides) -> Vec<String> {
-        Ceiling::all_of(defaults).iter().map(|it| it.name("").replace("ottla-schema-ids/", "")).collect()
+        let ceilings = Ceiling::all_of(defaults).expect("readable");
+        ceilings.iter().map(|it| it.name("").replace("ottla-schema-ids/", "")).collect()
     }
 
     fn parse(names: &[&str]) -> BTreeSet<Ceiling> {
@@ -143,16 +140,16 @@ mod tests {
     #[test]
     fn needs_own_ceiling_only_when_above_the_common_one() {
         assert!(names(&Overrides::from([("log.retention.ms".into(), "1".into())])).is_empty());
-        let mut defaults =
-            notes(&[("in.", "1,0,499999,0,1"), ("in.a", "1,0,500000,0,1"), ("in.b", "1,0,1500000")]);
+        let defaults =
+            notes(&[(".", 499_999, 0), (".a", 500_000, 0), (".b", 1_500_000, 0), ("./../x", 9_000_000, 0)]);
         assert_eq!(names(&defaults), ["all-500000", "in.a-1000000", "in.b-2000000"]);
-        defaults.extend(notes(&[("skipped", "1000000"), ("in./../x", "1,0,9000000")]));
+        let defaults = skips(defaults, 1_000_000);
         assert_eq!(names(&defaults), ["all-1500000", "in.a-2000000", "in.b-3000000"]);
     }
 
     #[test]
     fn needs_no_ceiling_when_only_a_mark_reaches_it() {
-        let defaults = notes(&[("in.a", "2,0,500000,500000,0"), ("in.b", "3,0,500001,500000,1")]);
+        let defaults = notes(&[(".a", 500_000, 500_000), (".b", 500_001, 500_000)]);
         assert_eq!(names(&defaults), ["all-500000", "in.b-1000000"]);
     }
 
@@ -171,22 +168,24 @@ mod tests {
 
     #[test]
     fn skips_a_million_more_than_any_earlier_restore() {
-        let skips = |number| notes(&[("skipped", number)]);
-        assert_eq!(notes_after_restore(&notes(&[]), &parse(&["all-500000"])), skips("1000000"));
-        assert_eq!(notes_after_restore(&skips("3000000"), &parse(&[])), skips("4000000"));
-        assert_eq!(
-            notes_after_restore(&skips("3000000"), &parse(&["all-500000", "all-4500000"])),
-            skips("5000000")
-        );
+        let only = |number| skips(Overrides::new(), number);
+        assert_eq!(restored(Overrides::new(), &["all-500000"]), only(1_000_000));
+        assert_eq!(restored(only(3_000_000), &[]), only(4_000_000));
+        assert_eq!(restored(only(3_000_000), &["all-500000", "all-4500000"]), only(5_000_000));
     }
 
     #[test]
     fn replaces_a_note_only_when_it_is_below_a_ceiling() {
-        let backup = notes(&[("in.old", "7,0,5000000,0,1"), ("in.current", "7,0,5000000,0,1")]);
-        let ceilings =
-            parse(&["in.old-5500000", "in.old-10500000", "in.current-5500000", "in.new-2147500000"]);
+        let backup = notes(&[(".old", 5_000_000, 7), (".current", 5_000_000, 7)]);
+        let ceilings = ["in.old-5500000", "in.old-10500000", "in.current-5500000", "in.new-2147500000"];
         let raised =
-            [("in.old", "1,0,10000000,0,0"), ("in.new", "1,0,2147000000,0,0"), ("skipped", "1000000")];
-        assert_eq!(notes_after_restore(&backup, &ceilings), notes(&raised));
+            notes(&[(".old", 10_000_000, 0), (".current", 5_000_000, 7), (".new", 2_147_000_000, 0)]);
+        assert_eq!(restored(backup, &ceilings), skips(raised, 1_000_000));
+    }
+
+    #[test]
+    fn knows_no_ceiling_when_a_note_is_newer() {
+        let defaults = Overrides::from([(NOTES.at(".").name().into(), "2:{}".into())]);
+        assert!(Ceiling::all_of(&defaults).is_err());
     }
 }

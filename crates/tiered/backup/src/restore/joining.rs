@@ -39,5 +39,8 @@ pub fn risks_of_joining<'a>(
 #[must_use]
 pub fn risks_of_starting(image: &Image, config: &BrokerConfig) -> Vec<String> {
     let config = config.start_with(image.configs.broker_default(), image.configs.broker(config.node_id));
-    guards::weakened(noted_guards(image).as_slice(), &config)
+    match noted_guards(image.configs.broker_default()) {
+        Ok(noted) => guards::weakened(noted.as_slice(), &config),
+        Err(unreadable) => vec![unreadable.into()],
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::{Topic, restored::EARLIEST_UNTIL};
+use ottla_metadata::Topic;
 use ottla_tiered_core::scan::Chain;
 use ottla_types::{Millis, TopicPartitionId, is_protected_topic};
 
@@ -102,7 +102,7 @@ impl Plan {
         match self.unknown_groups {
             UnknownGroups::Earliest => format!(
                 "  until {}, groups without a position begin at the log starts, also new groups with \
-                 auto.offset.reset=latest. To end that sooner, delete the dynamic default {EARLIEST_UNTIL}",
+                 auto.offset.reset=latest. To end that sooner, run ottla cluster forget unknown-groups",
                 show_time(self.positions_expire(now))
             ),
             UnknownGroups::Reset => {

@@ -164,7 +164,8 @@ fn places_all_partitions_on_the_first_node() {
         (id("t"), id(REMOTE_METADATA_TOPIC), id(TRANSACTIONS_TOPIC)),
         (Some(TIERED.topic), Some(incarnation), None)
     );
-    assert_eq!((image.configs.iter().count(), image.restored_at()), (2, Some(target.now)));
+    let restored_at = ottla_config::restored::AT.get(image.configs.broker_default());
+    assert_eq!((image.configs.iter().count(), restored_at), (2, Ok(Some(target.now.0))));
     assert!(image.next_producer_id > 1_000_000 && image.broker(5).is_some_and(|broker| broker.fenced));
     for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
         assert_eq!(

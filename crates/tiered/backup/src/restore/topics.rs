@@ -16,8 +16,9 @@ use ottla_codec::{
     },
 };
 use ottla_config::kept::{self, Values};
-use ottla_config::mirror;
+use ottla_config::mirror::TOPIC;
 use ottla_metadata::{Fact, Image, ResourceType};
+use ottla_mirror_state::stored::{MIRRORS, release};
 use ottla_tiered_core::description::Description;
 use ottla_tiered_manager::{descriptions, notices};
 use ottla_types::{LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, TopicId};
@@ -176,15 +177,16 @@ fn put_topic(image: &mut Image, topic: &Description) {
     for key in image.topic_config(&topic.name).clone().keys() {
         set_config(image, &topic.name, key, None);
     }
-    // Without its mirror, no command could make a copy writable.
-    let has_mirror = topic.own.get(mirror::NAME).is_some_and(|name| {
-        let prefix = format!("{}{name}.", mirror::PREFIX);
-        image.configs.broker_default().keys().any(|key| key.starts_with(&prefix))
-    });
-    for (key, value) in
-        topic.own.iter().filter(|(key, _)| has_mirror || !mirror::is_key(key) || &key[..] == mirror::SWITCH)
-    {
+    for (key, value) in &topic.own {
         set_config(image, &topic.name, key, Some(value));
+    }
+    // Without its mirror, no command could make a copy writable. Unreadable state stays for a newer version.
+    let configs = image.topic_config(&topic.name);
+    if let Ok(Some(copy)) = TOPIC.get(configs)
+        && !MIRRORS.at(copy.name).is_set(image.configs.broker_default())
+        && let Ok(deletions) = release(configs)
+    {
+        deletions.iter().for_each(|write| set_config(image, &topic.name, &write.key, None));
     }
 }
 

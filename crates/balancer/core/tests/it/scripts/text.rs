@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_balancer_core::{Actions, Cluster, Progress, Report, Resource};
+use ottla_balancer_core::{Actions, Cluster, OutageStarts, Progress, Report, Resource};
 
 use crate::world::MIB;
 
@@ -19,7 +19,6 @@ pub(super) fn actions(actions: &Actions) -> Vec<String> {
     for (resource, values) in settings {
         match resource {
             Resource::Topic(name) => lines.push(format!("set topic {name}:{values}")),
-            Resource::Cluster => lines.push(format!("set cluster:{values}")),
             Resource::Broker(id) => rates.entry(values).or_default().push(id),
         }
     }
@@ -47,15 +46,21 @@ pub(super) fn progress(progress: &Progress) -> String {
     )
 }
 
+fn outages(starts: &OutageStarts) -> String {
+    let mut entries = Vec::new();
+    for (kind, brokers) in starts {
+        entries.extend(brokers.iter().map(|(id, start)| format!("{kind:?}:{id}:{start}").to_lowercase()));
+    }
+    if entries.is_empty() { "none".into() } else { entries.join(",") }
+}
+
 /// Returns the decisions of the continuous balancer, without its requests.
 pub(super) fn report(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend((!report.given_up.is_empty()).then(|| format!("given up: {:?}", report.given_up)));
     lines
         .extend((!report.failed_dirs.is_empty()).then(|| format!("dirs given up: {:?}", report.failed_dirs)));
-    lines.extend(
-        report.outages.iter().map(|it| format!("store outages: {}", it.value.as_deref().unwrap_or("none"))),
-    );
+    lines.extend(report.outages.iter().map(|it| format!("store outages: {}", outages(it))));
     lines.extend(report.ended.map(|end| format!("plan ended: {end:?}")));
     for one in report.begun.iter().flat_map(|plan| &plan.moves) {
         lines.push(format!("planned {}: {:?} to {:?} for {}", one.name(), one.from, one.to, one.reason));

@@ -4,7 +4,8 @@ use std::error::Error;
 
 use goldenscript::{ArgumentConsumer, Command as Line};
 use ottla_codec::{StrBytes, messages::*};
-use ottla_controller_core::{Command, Evidence, State, supported_features};
+use ottla_config::state::Write;
+use ottla_controller_core::{Command, Evidence, State, state_request, supported_features};
 use ottla_security_core::{Principal, token};
 use ottla_types::Millis;
 use uuid::Uuid;
@@ -64,6 +65,12 @@ pub(crate) fn parse_command(
             let change = args.next_pos().ok_or("a change is missing")?.replace('\'', "\"");
             let json = bytes::Bytes::from(format!(r#"{{"mirror":"m","change":{change}}}"#));
             Command::AlterMirror(OttlaAlterMirrorRequest::default().with_json(json.into()))
+        }
+        "state" => {
+            // The key, the expected value and the new one. An empty text stands for no value.
+            let mut next = || args.next_pos().filter(|word| !word.is_empty()).map(Into::into);
+            let write = Write { key: next().ok_or("a key is missing")?, expected: next(), value: next() };
+            Command::IncrementalAlterConfigs(state_request(&[write]))
         }
         "balance" => Command::Balance,
         "elect" => elect(args)?,

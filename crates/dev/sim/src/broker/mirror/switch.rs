@@ -150,7 +150,7 @@ impl Broker {
     fn end_copy(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, names: &BTreeSet<String>) -> Option<()> {
         let name = names.get(&*self.image.topic_by_id(tp.topic)?.name)?;
         let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
-        let old_ids = stored::old_producer_ids(&self.image).unwrap_or(i64::MAX);
+        let old_ids = stored::old_producer_ids(&self.image);
         let old_ids = if env.has(PlantedFault::KeepCopiedProducers) { 0 } else { old_ids };
         let (replica, log) = if env.hangs { None } else { self.replica(tp) }?;
         if copy.lacks_drained(tp.partition, log.end()) {

@@ -1,0 +1,98 @@
+//! Writes of Ottla's own [state](ottla_config::state), and the request that carries them (ADR 0082).
+//!
+//! The request is an IncrementalAlterConfigs of the brokers' defaults in which each key has a private tagged
+//! field with the expected value. Kafka's controllers ignore the field, so they store without comparing.
+
+use ottla_codec::{
+    messages::{
+        IncrementalAlterConfigsRequest,
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+    },
+    text::wire,
+};
+use ottla_config::{
+    schema_ids,
+    state::{LOCAL, Write, keys_with},
+};
+use ottla_metadata::{ConfigResource, Fact, ResourceType};
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{DELETE, MAX_VALUE_LENGTH, SET, invalid_request, record};
+use crate::State;
+
+/// Tag of the field with the expected value. The field is empty if the key must not exist.
+const EXPECTED_TAG: i32 = 10_000;
+/// The expected value of a deletion that removes all keys with a prefix, whatever they hold.
+const ANY: &str = "*";
+/// Prefixes of the keys that requests may write. Only the controller's own decisions change mirrors, and a
+/// comparison must not confirm a guessed secret.
+const WRITABLE: [&str; 2] = [LOCAL, schema_ids::PREFIX];
+
+/// Returns the request that makes all these writes or none. After a conflict, the controller answers
+/// INVALID_UPDATE_VERSION.
+pub fn state_request(writes: &[Write]) -> IncrementalAlterConfigsRequest {
+    let config = |write: &Write| {
+        let expected = write.expected.as_deref().unwrap_or_default().to_owned();
+        AlterableConfig::default()
+            .with_name(wire(&write.key))
+            .with_config_operation(if write.value.is_some() { SET } else { DELETE })
+            .with_value(write.value.as_deref().map(wire))
+            .with_unknown_tagged_fields([(EXPECTED_TAG, expected.into())].into())
+    };
+    let defaults = AlterConfigsResource::default()
+        .with_resource_type(ResourceType::BROKER.0)
+        .with_configs(writes.iter().map(config).collect());
+    IncrementalAlterConfigsRequest::default().with_resources(vec![defaults])
+}
+
+/// Returns the request with which an operator deletes all keys that begin with `prefix`.
+pub fn forget_request(prefix: &str) -> IncrementalAlterConfigsRequest {
+    state_request(&[Write { key: prefix.into(), expected: Some(ANY.into()), value: None }])
+}
+
+/// True if this part of a request writes state. The sender then needs `ClusterAction`.
+pub fn writes_state(wanted: &AlterConfigsResource) -> bool {
+    wanted.configs.iter().any(|config| config.unknown_tagged_fields.contains_key(&EXPECTED_TAG))
+}
+
+/// Returns the records for a part of a request that [`writes_state`].
+pub(super) fn decide(
+    state: &State,
+    resource: &ConfigResource,
+    configs: &[AlterableConfig],
+) -> Result<Vec<Fact>, ApiError> {
+    let stored = state.image.configs.get(resource);
+    let mut facts = Vec::new();
+    for config in configs {
+        let key = config.name.as_str();
+        let is_writable =
+            *resource == ConfigResource::broker_default() && WRITABLE.iter().any(|it| key.starts_with(it));
+        let (true, Some(expected)) = (is_writable, config.unknown_tagged_fields.get(&EXPECTED_TAG)) else {
+            return Err(invalid_request("A write of Ottla's state names a key that it may not change."));
+        };
+        let value = config.value.as_deref().filter(|text| config.config_operation == SET && !text.is_empty());
+        if value.is_none() && *expected == ANY {
+            for key in keys_with(stored, key) {
+                facts.push(fact(state, resource, key, None)?);
+            }
+        } else if *expected == stored.get(key).map_or("", |text| &**text) {
+            facts.push(fact(state, resource, key, value)?);
+        } else {
+            return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, "The state has changed meanwhile."));
+        }
+    }
+    Ok(facts)
+}
+
+/// Returns the record that sets or deletes a key of the state.
+pub(crate) fn fact(
+    state: &State,
+    resource: &ConfigResource,
+    key: &str,
+    value: Option<&str>,
+) -> Result<Fact, ApiError> {
+    if key.len().max(value.map_or(0, str::len)) > MAX_VALUE_LENGTH {
+        return Err(invalid_request(format!("A value needs more than {MAX_VALUE_LENGTH} bytes as JSON.")));
+    }
+    Ok(state.fact(record(resource, &wire(key), value)))
+}
