@@ -3,6 +3,7 @@
 //! - [`controller`]: requests to the active controller, and its address;
 //! - [`registration`], [`controller_registration`]: registrations, and the broker's heartbeats;
 //! - [`producer`]: writes this broker's own batches to any leader;
+//! - [`internal_topic`]: creates an internal topic, and follows it at any leader;
 //! - [`endpoints`]: advertised addresses;
 //! - [`failed_dirs`]: decides when failed log dirs end the process;
 //! - [`feed`]: how a broker without the controller role follows the metadata;
@@ -19,6 +20,7 @@ pub mod endpoints;
 pub mod failed_dirs;
 pub mod feed;
 pub mod health;
+pub mod internal_topic;
 pub mod network;
 pub mod presence;
 pub mod producer;

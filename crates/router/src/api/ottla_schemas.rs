@@ -15,13 +15,13 @@ use futures::{FutureExt as _, future::BoxFuture};
 use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction};
 use ottla_config::SchemaRegistryConfig;
 use ottla_coordinator_manager::{Coordinators, groups::DescribeGroup};
+use ottla_membership::internal_topic::{LeaderRead, Position, check_position, wait_for_records};
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchHeader;
 use ottla_replica_core::View;
-use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{Replica, ReplicaManager, Ticket};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
-use tokio::time::Instant;
 
 use crate::{Authorization, Handler, Reply, RequestContext};
 
@@ -98,7 +98,7 @@ impl OttlaSchemas {
     fn find_end(&self, replica: &Replica) -> Answer {
         // After its session, this broker may have a successor with later records, and not know it.
         let has_session = self.replicas.has_session();
-        let view = leading(replica, 0, -1)?;
+        let view = check_position(replica, or_log_start(replica, Position::default()))?;
         if !has_session && !replica.commits_alone(view.leader_epoch) {
             return Err(ErrorCode::STALE_BROKER_EPOCH);
         }
@@ -135,64 +135,24 @@ fn progress(view: &View, next: Offset) -> OttlaSchemasResponse {
     OttlaSchemasResponse { end, next, ..OttlaSchemasResponse::default() }
 }
 
-/// Returns the view of a leader whose log continues the sender's records.
-fn leading(replica: &Replica, offset: Offset, last_epoch: i32) -> Result<View, ErrorCode> {
-    // A sender without records begins at the log start.
-    let from = if offset == 0 { replica.view().log_start } else { offset };
-    let position =
-        FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: last_epoch, leader_only: true };
-    let request =
-        ReadRequest { position, max_bytes: 0, at_least_one_batch: false, reader: ReadAs::Uncommitted };
-    let checked = replica.read(&request);
-    match checked.error {
-        ErrorCode::NONE if checked.diverging.is_some() => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        ErrorCode::NONE => Ok(checked.view),
-        error => Err(error),
-    }
+fn position(request: &OttlaSchemasRequest) -> Position {
+    Position { next: request.offset, epoch: request.last_epoch }
+}
+
+/// Lets a sender without records begin at the log start.
+fn or_log_start(replica: &Replica, from: Position) -> Position {
+    if from.next == 0 { Position { next: replica.view().log_start, ..from } } else { from }
 }
 
 async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
-    let check = || leading(replica, request.offset, request.last_epoch);
-    let seen = check()?;
-    let poll = LongPoll::new(1);
-    if seen.high_watermark <= request.offset && poll.watch(replica, &seen, false) {
-        poll.until(Instant::now() + WAIT).await;
-    }
-    let view = check()?;
-    if view.high_watermark <= request.offset {
-        return Ok(progress(&view, request.offset));
-    }
-    let response = block_in_place(|| committed(replica, &view, request.offset.max(view.log_start)))?;
-    // A follower may have replaced the records meanwhile.
-    if replica.view().leader_epoch != view.leader_epoch {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    }
-    Ok(response)
-}
-
-/// Reads batches below the high watermark. Waits for the disk.
-fn committed(replica: &Arc<Replica>, view: &View, from: Offset) -> Answer {
-    let mut bytes = Vec::new();
-    // Compaction may have removed the last records.
-    let mut next = view.high_watermark;
-    for batch in replica.batches(from) {
-        let batch = batch.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-        if batch.header.next_offset() > view.high_watermark {
-            next = next.min(batch.header.base_offset).max(from);
-            break;
-        }
-        bytes.extend_from_slice(&batch.bytes);
-        if bytes.len() >= READ_BYTES {
-            next = batch.header.next_offset();
-            break;
-        }
-    }
-    Ok(OttlaSchemasResponse { batches: bytes.into(), ..progress(view, next) })
+    wait_for_records(&[(replica.clone(), position(request))], WAIT).await;
+    let read = LeaderRead::read(replica, or_log_start(replica, position(request)), READ_BYTES)?;
+    Ok(OttlaSchemasResponse { batches: read.batches, ..progress(&read.view, read.next) })
 }
 
 async fn append(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
     // The log of one leader epoch only grows. So this check still holds under the lock.
-    let view = leading(replica, request.offset, request.last_epoch)?;
+    let view = check_position(replica, or_log_start(replica, position(request)))?;
     let code = match block_in_place(|| replica.append_at(&request.batch, view.leader_epoch, request.offset)) {
         Ok(ticket) => match Ticket::wait_all(&[ticket], WAIT).await[0] {
             ErrorCode::NONE => ErrorCode::NONE,

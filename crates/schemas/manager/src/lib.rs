@@ -150,8 +150,7 @@ impl SchemaRegistry {
         let routes = http::routes(service.clone());
         let tasks = vec![
             checks,
-            Task::start("schemas-topic", service.clone().watch_topic()),
-            Task::start("schemas-follow", service.clone().follow()),
+            Task::start("schemas-topic", service.clone().keep_topic()),
             Task::start("schemas-catch-up", service.clone().run_rounds()),
             Task::start("schemas-upkeep", service.clone().keep_up()),
             ottla_http::start_api("schemas-http", listener, tls.clone(), routes, *max_connections),

@@ -55,7 +55,7 @@ impl Link {
         let config = parts.replicas.config();
         let peers = PeerOptions { request_timeout: LONG_TIMEOUT, ..parts.peers.clone() };
         let client = || broker_client(parts.replicas.clone(), peers.clone(), &config.listeners.to_brokers);
-        let place = watch::Sender::new(Place::of(&parts.image.get()));
+        let place = watch::Sender::new(Place { topic: TopicId::ZERO, leader: NO_LEADER });
         Self { place, reads: client(), ends: client(), writes: client() }
     }
 

@@ -14,17 +14,18 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use ottla_config::{Creator, SchemaValidation};
+use ottla_membership::internal_topic;
 use ottla_metrics::Counter;
 use ottla_records::validate::Inspector;
 use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
 use ottla_schemas_core::{Findings, Freshness, Validation};
-use ottla_types::{ErrorCode, TopicId, WarnEachMinute};
+use ottla_types::{ErrorCode, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 
 use self::topics::Topics;
-use crate::{Service, TOPIC, link::Place};
+use crate::{Service, TOPIC};
 
 /// Longest wait of a batch for the copy. Then the batch gets a retriable error.
 const LONG_WAIT: Duration = Duration::from_secs(4);
@@ -141,7 +142,7 @@ impl Validator {
 
 impl Service {
     async fn catch_up_in_turn(&self) -> Result<(), String> {
-        if Place::of(&self.parts.image.get()).topic == TopicId::ZERO {
+        if self.parts.image.get().topic(TOPIC).is_none() {
             return Err(format!(
                 "The topic {TOPIC} is missing. Set ottla.schema.registry.address on a broker"
             ));
@@ -167,13 +168,12 @@ impl Service {
                 continue;
             }
             info!("This broker reads {TOPIC}, because it checks the records of a topic");
-            // In one task, no part can publish a copy after the end.
+            let follow = internal_topic::follow(&self, &self.parts.image, &self.parts.clock, self.sweep());
+            // The rounds need the leader that `follow` publishes, so `follow` is polled first.
             tokio::select! {
                 biased;
-                () = self.watch_place() => {}
-                () = self.clone().follow().boxed() => {}
+                () = follow.boxed() => {}
                 () = self.clone().run_rounds().boxed() => {}
-                () = self.sweep() => {}
             }
             self.link.close().await;
             let copy = self.copy.send_replace(None);
@@ -186,16 +186,6 @@ impl Service {
     async fn sweep(&self) {
         while self.checks.topics.retain_checked(&self.parts.replicas) {
             sleep(SWEEP_PAUSE).await;
-        }
-    }
-
-    /// Publishes the topic's place, but does not create the topic. Never returns.
-    async fn watch_place(&self) {
-        let mut images = self.parts.image.watch();
-        loop {
-            let place = Place::of(&self.parts.image.get());
-            self.link.place.send_if_modified(|known| std::mem::replace(known, place) != place);
-            images.changed().await;
         }
     }
 }

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use crate::{
     Service,
-    follow::LoadedCopy,
+    follow::{LoadedCopy, request_at},
     link::{Failure, Place, QUICK_TIMEOUT},
     topic,
 };
@@ -91,7 +91,7 @@ impl Service {
             batch.append(now.0, Some(&record.key), record.value.as_deref(), &[]);
         }
         let request =
-            OttlaSchemasRequest { batch: batch.build(), ..copy.position.request(SchemasAction::Append) };
+            OttlaSchemasRequest { batch: batch.build(), ..request_at(copy.position, SchemasAction::Append) };
         match self.ask_leader(place, request).await {
             Ok(_) => {
                 // Lookups by id do not catch up, but must not find a schema that this node has deleted.

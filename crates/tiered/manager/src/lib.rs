@@ -41,13 +41,14 @@ mod verify;
 
 use std::{
     collections::BTreeMap,
+    future::pending,
     sync::{Arc, Weak},
 };
 
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
 use ottla_config::StoreConfig;
-use ottla_membership::controller::ActiveController;
+use ottla_membership::{controller::ActiveController, internal_topic};
 use ottla_metadata::{Image, ImageCell};
 use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
@@ -225,9 +226,9 @@ async fn run_beside_driver(shared: Arc<JobContext>) {
     let new_id = || shared.new_segment_id();
     tokio::select! {
         () = shared.stopped() => {}
-        () = shared.metadata.follow(&shared.image) => {}
+        () = internal_topic::follow(&shared.metadata, &shared.image, &shared.clock, pending()) => {}
         () = shared.metadata.keep_snapshots(&new_id) => {}
-        () = shared.metadata.create_topic(&shared.controller) => {}
+        () = shared.metadata.create_topic(&shared.controller, &shared.image) => {}
         () = sweep::run(&shared), if !shared.owner.is_drill() => {}
     }
 }

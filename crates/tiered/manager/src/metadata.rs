@@ -19,14 +19,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_membership::producer::BatchWriter;
+use ottla_membership::{internal_topic::Position, producer::BatchWriter};
 use ottla_net::peer::PeerOptions;
 use ottla_records::BatchBuilder;
 use ottla_replica_manager::ReplicaManager;
 use ottla_tiered_core::{BatchMark, Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
 use ottla_types::{
-    Clock, ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId,
-    TopicPartitionId, WarnEachMinute,
+    Clock, ErrorCode, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId,
+    WarnEachMinute,
 };
 use parking_lot::RwLock;
 use tokio::{
@@ -84,20 +84,6 @@ struct Part {
     is_ready: bool,
     /// Segments that the catalog treats as being deleted, though the topic does not say so yet.
     unconfirmed: HashSet<SegmentId>,
-}
-
-/// End of the applied records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Position {
-    next: Offset,
-    /// Leader epoch of the last batch, or -1. The leader finds truncations with it.
-    epoch: LeaderEpoch,
-}
-
-impl Default for Position {
-    fn default() -> Self {
-        Self { next: 0, epoch: -1 }
-    }
 }
 
 impl Followed {

@@ -6,71 +6,76 @@ use std::{
     time::Duration,
 };
 
-use ottla_metadata::{Image, ImageCell};
-use ottla_net::blocking::{block_in_place, block_in_place_if};
-use ottla_records::Batch;
+use ottla_membership::internal_topic::{Position, Subscriber, VerifiedBatches};
+use ottla_net::blocking::block_in_place;
+use ottla_records::{Batch, RecordView};
 use ottla_tiered_core::{BatchMark, Record, metadata_partition};
-use ottla_types::{NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, WarnEachMinute};
-use tokio::{task::JoinSet, time::sleep};
+use ottla_types::{NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId};
+use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::{
-    Followed, MetadataLog, Part, Position,
+    Followed, MetadataLog, Part,
     sources::{Read, Source, Wanted},
 };
 
-/// Pause after the first failed read. It grows with each failure.
+/// Pause after a read that has neither waited nor brought a partition closer to its end.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Number of failed reads in a row that causes a log line. Fewer failures are usual after an election.
-const MANY_FAILURES: u32 = 15;
+impl Subscriber for MetadataLog {
+    const TOPIC: &str = REMOTE_METADATA_TOPIC;
+    const FEATURE: &str = "Tiered storage";
 
-/// Bytes of batches above which decoding leaves the worker.
-const LONG_DECODING: usize = 16 << 10;
+    type Source = Source;
 
-/// The facts in some batches.
-#[derive(Debug)]
-struct Decoded {
-    /// The records, each with the base offset of its batch.
-    records: Vec<(Record, Offset)>,
-    end: Position,
-    last: Option<BatchMark>,
-    /// Base offset of the first batch with an unusable or unknown record.
-    first_skipped: Option<Offset>,
-    /// Offset and fault of the first record that cannot be used.
-    skipped: Option<String>,
+    fn assign(&self, topic: TopicId, leaders: &[NodeId]) -> Vec<Source> {
+        self.adopt(topic, leaders.len());
+        let mut by_leader = BTreeMap::<NodeId, Vec<i32>>::new();
+        for (index, leader) in (0..).zip(leaders).filter(|(_, leader)| **leader != NO_LEADER) {
+            by_leader.entry(*leader).or_default().push(index);
+        }
+        by_leader.into_iter().map(|(leader, indexes)| Source::new(self, topic, leader, indexes)).collect()
+    }
+
+    async fn advance(&self, source: &Source) -> Result<(), String> {
+        let followed = self.followed();
+        let parts = || source.indexes.iter().map(|&index| (index, followed.part(index).read()));
+        let positions = || Vec::from_iter(parts().map(|(index, part)| Wanted { index, from: part.wanted() }));
+        let unready = || parts().filter(|(_, part)| !part.is_ready).count();
+        loop {
+            let wanted = positions();
+            let was_unready = unready();
+            // A read waits for records only after all its partitions have caught up.
+            let reads = source.read(&wanted, was_unready == 0).await?;
+            let mut result = Ok(());
+            for (&one, read) in wanted.iter().zip(reads) {
+                result = result.and(read.and_then(|read| self.apply(&followed, one, read)));
+            }
+            let has_moved = positions() != wanted;
+            let got_ready = unready() < was_unready;
+            if has_moved || got_ready {
+                self.applied.send_replace(());
+            } else if was_unready > 0 && result.is_ok() {
+                sleep(PAUSE).await;
+            }
+            if got_ready {
+                self.wake_replicas();
+            }
+            // An error causes a backoff, which must not slow down the partitions that are catching up.
+            if result.is_ok() || !has_moved {
+                return result;
+            }
+            ottla_service::yield_now().await;
+        }
+    }
 }
 
 impl MetadataLog {
-    /// Follows the topic and its leaders. Never returns.
-    pub(crate) async fn follow(self: &Arc<Self>, image: &Arc<ImageCell>) {
-        let mut images = image.watch();
-        let mut known = (TopicId::ZERO, Vec::new());
-        let mut tasks = JoinSet::new();
-        let mut image = images.get();
-        loop {
-            let current = leaders(&image);
-            if current != known {
-                tasks.shutdown().await;
-                let followed = self.adopt(current.0, current.1.len());
-                let mut by_leader = BTreeMap::<NodeId, Vec<i32>>::new();
-                for (index, leader) in (0..).zip(&current.1).filter(|(_, leader)| **leader != NO_LEADER) {
-                    by_leader.entry(*leader).or_default().push(index);
-                }
-                for (leader, indexes) in by_leader {
-                    tasks.spawn(Arc::clone(self).follow_leader(Arc::clone(&followed), leader, indexes));
-                }
-                known = current;
-            }
-            image = images.changed().await;
-        }
-    }
-
-    /// Returns the state for a topic with `count` partitions. Drops the facts of an earlier topic.
-    fn adopt(&self, topic: TopicId, count: usize) -> Arc<Followed> {
+    /// Prepares the state for a topic with `count` partitions. Drops the facts of an earlier topic.
+    fn adopt(&self, topic: TopicId, count: usize) {
         let before = self.followed();
         if (before.topic, before.parts.len()) == (topic, count) {
-            return before;
+            return;
         }
         if !before.parts.is_empty() {
             error!(
@@ -80,54 +85,7 @@ impl MetadataLog {
         }
         let followed = Arc::new(block_in_place(|| self.load_all(topic, count)));
         self.resets.fetch_add(1, Ordering::SeqCst);
-        *self.followed.write() = Arc::clone(&followed);
-        followed
-    }
-
-    async fn follow_leader(self: Arc<Self>, followed: Arc<Followed>, leader: NodeId, indexes: Vec<i32>) {
-        let source = Source::new(&self, followed.topic, leader);
-        let mut failures = 0;
-        let trouble = WarnEachMinute::default();
-        let positions = || -> Vec<Wanted> {
-            indexes
-                .iter()
-                .map(|&index| Wanted { index, from: followed.part(index).read().wanted() })
-                .collect()
-        };
-        let unready = || indexes.iter().filter(|&&index| !followed.part(index).read().is_ready).count();
-        loop {
-            let wanted = positions();
-            let was_unready = unready();
-            let result = match source.read(&wanted, was_unready == 0).await {
-                Ok(reads) => self.apply_all(&followed, reads),
-                Err(reason) => Err(reason),
-            };
-            let has_moved = positions() != wanted;
-            let got_ready = unready() < was_unready;
-            if has_moved || got_ready {
-                self.applied.send_replace(());
-            }
-            if got_ready {
-                self.wake_replicas();
-            }
-            let Err(reason) = result else {
-                failures = 0;
-                if trouble.ends() {
-                    info!("{REMOTE_METADATA_TOPIC} is read from broker {leader} again");
-                }
-                // Until all partitions are ready, reads do not wait.
-                if was_unready > 0 && !has_moved && !got_ready {
-                    sleep(PAUSE).await;
-                }
-                ottla_service::yield_now().await;
-                continue;
-            };
-            failures = MANY_FAILURES.min(failures + 1);
-            if failures == MANY_FAILURES && trouble.warns(self.clock.ticks()) {
-                warn!("Tiered storage waits, because {REMOTE_METADATA_TOPIC} cannot be read: {reason}");
-            }
-            sleep(if has_moved { Duration::ZERO } else { PAUSE * failures }).await;
-        }
+        *self.followed.write() = followed;
     }
 
     fn wake_replicas(&self) {
@@ -136,21 +94,8 @@ impl MetadataLog {
         replicas.filter(|replica| replica.tiering().is_some()).for_each(|replica| replica.downloaded());
     }
 
-    /// Applies the reads of all partitions. Returns the first error.
-    fn apply_all(&self, followed: &Followed, reads: Vec<(Wanted, Read)>) -> Result<(), String> {
-        let bytes: usize = reads.iter().map(|(_, read)| read.bytes()).sum();
-        block_in_place_if(bytes > LONG_DECODING, || {
-            let mut result = Ok(());
-            for (wanted, read) in reads {
-                result = result.and(self.apply(followed, wanted, read));
-            }
-            result
-        })
-    }
-
     fn apply(&self, followed: &Followed, Wanted { index, from }: Wanted, read: Read) -> Result<(), String> {
         match read {
-            Read::Failed(reason) => return Err(reason),
             Read::Restart(next) => {
                 let position = Position { next, epoch: -1 };
                 if position == from && !followed.part(index).read().is_unverified {
@@ -162,9 +107,15 @@ impl MetadataLog {
                 }
                 self.restart(followed, index, position);
             }
-            Read::Batches { batches, high_watermark } => {
-                if self.verify_snapshot(followed, index, batches.first(), high_watermark) {
-                    self.apply_batches(followed, index, &batches, high_watermark)?;
+            Read::Batches { read, high_watermark } => {
+                if self.verify_snapshot(followed, index, read.batches.first(), high_watermark) {
+                    let mut part = followed.part(index).write();
+                    part.apply_batches(&read, index, followed.count(), |fault| {
+                        if self.skipped.warns(self.clock.ticks()) {
+                            warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}. {fault}");
+                        }
+                    })?;
+                    part.is_ready |= read.end.next >= high_watermark;
                 }
             }
         }
@@ -200,27 +151,26 @@ impl MetadataLog {
         }
         false
     }
+}
 
+impl Part {
+    /// Applies a read from the partition `index` of `count`, and reports each record that it cannot use.
     fn apply_batches(
-        &self,
-        followed: &Followed,
+        &mut self,
+        read: &VerifiedBatches,
         index: i32,
-        batches: &[Batch],
-        high_watermark: Offset,
+        count: i32,
+        mut report: impl FnMut(String),
     ) -> Result<(), String> {
-        let from = followed.part(index).read().position;
-        let decoded = decode(batches, from, index, followed.count())?;
-        if let Some(fault) = decoded.skipped
-            && self.skipped.warns(self.clock.ticks())
-        {
-            warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}, first at {fault}");
-        }
-        let mut part = followed.part(index).write();
-        decoded.records.into_iter().for_each(|(record, offset)| part.apply(record, offset));
-        part.position = decoded.end;
-        part.last = decoded.last.or(part.last);
-        part.first_skipped = part.first_skipped.or(decoded.first_skipped);
-        part.is_ready |= decoded.end.next >= high_watermark;
+        read.for_each(self.position.next, |base, view| {
+            match view.and_then(|view| decode(&view, index, count)).map_err(&mut report) {
+                Ok(Some(record)) => self.apply(record, base),
+                Ok(None) | Err(()) => self.first_skipped = self.first_skipped.or(Some(base)),
+            }
+            Ok(())
+        })?;
+        self.position = read.end;
+        self.last = read.batches.last().map(mark_of).or(self.last);
         Ok(())
     }
 }
@@ -242,76 +192,21 @@ fn mark_of(batch: &Batch) -> BatchMark {
     }
 }
 
-/// Returns the id of the topic, and the leader of each partition.
-fn leaders(image: &Image) -> (TopicId, Vec<NodeId>) {
-    let Some(topic) = image.topic(REMOTE_METADATA_TOPIC) else { return (TopicId::ZERO, Vec::new()) };
-    (topic.id, topic.partitions.iter().map(|partition| partition.leader).collect())
-}
-
-/// Decodes the records after `from`, in the partition `index` of `count`.
-///
-/// # Errors
-/// If a batch is damaged. Another read may bring the right bytes.
-fn decode(batches: &[Batch], from: Position, index: i32, count: i32) -> Result<Decoded, String> {
-    let mut decoded =
-        Decoded { records: Vec::new(), end: from, last: None, first_skipped: None, skipped: None };
-    for batch in batches {
-        let header = &batch.header;
-        batch.verify_crc().map_err(|error| {
-            format!(
-                "partition {index} is damaged at offset {} ({error}). Check its leader",
-                header.base_offset
-            )
-        })?;
-        if header.next_offset() <= decoded.end.next {
-            continue;
-        }
-        if !header.is_control()
-            && let Err(error) = decoded.add(batch, index, count)
-        {
-            decoded.skipped.get_or_insert_with(|| format!("offset {}: {error}", header.base_offset));
-        }
-        if decoded.skipped.is_some() {
-            decoded.first_skipped.get_or_insert(header.base_offset);
-        }
-        decoded.last = Some(mark_of(batch));
-        decoded.end = Position { next: header.next_offset(), epoch: header.partition_leader_epoch };
-    }
-    Ok(decoded)
-}
-
-impl Decoded {
-    fn add(&mut self, batch: &Batch, index: i32, count: i32) -> Result<(), ottla_records::BatchError> {
-        let mut records = batch.records()?;
-        while let Some(view) = records.try_next()? {
-            if view.offset < self.end.next {
-                continue;
-            }
-            let fault = match Record::decode(view.value.unwrap_or_default()) {
-                Ok(Some(record)) if metadata_partition(record.partition(), count) != index => {
-                    "the record is in the wrong partition, as after a change of the partition count"
-                        .to_owned()
-                }
-                Ok(Some(record)) => {
-                    self.records.push((record, batch.header.base_offset));
-                    continue;
-                }
-                Ok(None) => {
-                    self.first_skipped.get_or_insert(batch.header.base_offset);
-                    continue;
-                }
-                Err(error) => error.to_string(),
-            };
-            self.skipped.get_or_insert_with(|| format!("offset {}: {fault}", view.offset));
-        }
-        Ok(())
+/// Decodes a record of the partition `index` of `count`. Returns `None` if its type is unknown.
+fn decode(view: &RecordView<'_>, index: i32, count: i32) -> Result<Option<Record>, String> {
+    let offset = view.offset;
+    match Record::decode(view.value.unwrap_or_default()) {
+        Ok(Some(record)) if metadata_partition(record.partition(), count) != index => Err(format!(
+            "Offset {offset} is in the wrong partition, as after a change of the partition count"
+        )),
+        decoded => decoded.map_err(|error| format!("Offset {offset}: {error}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ottla_records::{BatchBuilder, Codec};
+    use ottla_records::{BatchBuilder, Codec, batches};
     use ottla_tiered_core::{Change, SegmentId, SegmentState};
     use ottla_types::{Millis, TopicPartitionId};
     use uuid::Uuid;
@@ -341,18 +236,13 @@ mod tests {
 
     #[test]
     fn skips_records_when_they_are_applied_or_unusable() {
-        let batches = [Batch::parse(&batch(), 0).expect("a batch")];
-        let decoded = decode(&batches, Position { next: 11, epoch: -1 }, 0, 1).expect("not damaged");
-        assert_eq!((decoded.records, decoded.end), (vec![(change(2), 10)], Position { next: 13, epoch: 4 }));
-        assert_eq!(decoded.first_skipped, Some(10));
-        assert!(decoded.skipped.is_some_and(|fault| fault.starts_with("offset 11")));
-    }
-
-    #[test]
-    fn refuses_batch_when_checksum_is_wrong() {
-        let mut bytes = batch().to_vec();
-        *bytes.last_mut().expect("not empty") ^= 1;
-        let batches = [Batch::parse(&bytes.into(), 0).expect("a batch")];
-        assert!(decode(&batches, Position::default(), 0, 1).is_err());
+        let position = Position { next: 11, epoch: -1 };
+        let read = VerifiedBatches::verify(batches(batch()), position, 11).expect("not corrupt");
+        let mut part = Part { position, ..Part::default() };
+        let mut faults = Vec::new();
+        part.apply_batches(&read, 0, 1, |fault| faults.push(fault)).expect("skips what it cannot use");
+        assert_eq!((part.unsaved, part.position), (1, Position { next: 13, epoch: 4 }));
+        assert_eq!(part.first_skipped, Some(10));
+        assert!(matches!(&faults[..], [fault] if fault.starts_with("Offset 11")));
     }
 }

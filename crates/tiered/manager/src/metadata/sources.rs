@@ -4,16 +4,17 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_client::{Client, Error, FetchOptions, PeerOptions, Spec};
 use ottla_codec::messages::fetch_response::PartitionData;
-use ottla_membership::broker_client;
-use ottla_net::blocking::block_in_place;
-use ottla_records::{Batch, batches_lenient};
-use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica};
+use ottla_membership::{
+    broker_client,
+    internal_topic::{LeaderRead, Position, VerifiedBatches, wait_for_records},
+};
+use ottla_records::{Batches, batches, batches_lenient};
+use ottla_replica_manager::{Replica, ReplicaManager};
 use ottla_types::{
     ErrorCode, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId,
 };
-use tokio::time::Instant;
 
-use super::{MetadataLog, Position, explain};
+use super::{MetadataLog, explain};
 
 /// Longest wait for new records, in ms. Then the leader is asked again.
 const WAIT_MS: u16 = 5_000;
@@ -36,87 +37,84 @@ pub(super) struct Wanted {
 
 /// Result of reading one partition.
 pub(super) enum Read {
-    /// Committed batches, whose checksums are not verified yet.
-    Batches { batches: Vec<Batch>, high_watermark: Offset },
+    /// Committed batches.
+    Batches { read: VerifiedBatches, high_watermark: Offset },
     /// The leader's log does not continue the applied records. Reading begins again at this offset.
     Restart(Offset),
-    /// The reason, with the remedy.
-    Failed(String),
 }
 
-impl Read {
-    /// Returns the size of the batches.
-    pub(super) fn bytes(&self) -> usize {
-        let Self::Batches { batches, .. } = self else { return 0 };
-        batches.iter().map(|batch| batch.bytes.len()).sum()
-    }
-}
+/// A read, or the reason for its failure with the remedy.
+type Outcome = Result<Read, String>;
 
 /// The leader of some partitions. It may be this broker.
-pub(super) struct Source<'a> {
-    log: &'a MetadataLog,
+pub(crate) struct Source {
+    pub(super) indexes: Vec<i32>,
     topic: TopicId,
     leader: NodeId,
+    replicas: Arc<ReplicaManager>,
     /// A client for these reads only, because they wait.
     client: Client,
 }
 
-impl<'a> Source<'a> {
-    pub(super) fn new(log: &'a MetadataLog, topic: TopicId, leader: NodeId) -> Self {
+impl Source {
+    pub(super) fn new(log: &MetadataLog, topic: TopicId, leader: NodeId, indexes: Vec<i32>) -> Self {
         let peers = PeerOptions { request_timeout: TIMEOUT, ..log.peers.clone() };
-        Self { log, topic, leader, client: broker_client(log.replicas.clone(), peers, &log.listener) }
+        let client = broker_client(log.replicas.clone(), peers, &log.listener);
+        Self { indexes, topic, leader, replicas: log.replicas.clone(), client }
     }
 
-    /// Reads partitions. If the caller `may_wait`, waits for records or errors.
+    /// Returns the results for the first partitions of `wanted`, or for all. If the caller `may_wait`, waits
+    /// for records or errors.
     ///
     /// # Errors
     /// The reason why the leader does not answer, with the remedy.
-    pub(super) async fn read(
-        &self,
-        wanted: &[Wanted],
-        may_wait: bool,
-    ) -> Result<Vec<(Wanted, Read)>, String> {
+    pub(super) async fn read(&self, wanted: &[Wanted], may_wait: bool) -> Result<Vec<Outcome>, String> {
         let wait_ms = if may_wait { WAIT_MS } else { 0 };
-        if self.leader == self.log.replicas.node() {
+        if self.leader == self.replicas.node() {
             Ok(self.read_here(wanted, wait_ms).await)
         } else {
             self.fetch(wanted, wait_ms.into()).await.map_err(|error| error.to_string())
         }
     }
 
-    async fn read_here(&self, wanted: &[Wanted], wait_ms: u16) -> Vec<(Wanted, Read)> {
-        let poll = LongPoll::new(1);
-        let mut is_idle = true;
+    async fn read_here(&self, wanted: &[Wanted], wait_ms: u16) -> Vec<Outcome> {
+        let positions: Option<Vec<_>> =
+            wanted.iter().map(|one| Some((self.replica(one)?, one.from))).collect();
+        if let Some(positions) = positions
+            && wait_ms > 0
+        {
+            wait_for_records(&positions, Duration::from_millis(wait_ms.into())).await;
+        }
         let mut bytes = 0;
         let mut reads = Vec::new();
-        for &one in wanted {
-            let id = TopicPartitionId { topic: self.topic, partition: one.index };
-            let read =
-                self.log.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER).and_then(|replica| {
-                    let seen = replica.view();
-                    is_idle &= poll.watch(&replica, &seen, false);
-                    if seen.high_watermark == one.from.next {
-                        read_replica(&replica, one.from, seen.high_watermark)
-                    } else {
-                        block_in_place(|| read_replica(&replica, one.from, seen.high_watermark))
-                    }
-                });
-            let read = read.unwrap_or_else(|error| Read::Failed(explain(self.leader, one.index, error)));
-            is_idle &= matches!(&read, Read::Batches { batches, .. } if batches.is_empty());
-            bytes += read.bytes();
-            reads.push((one, read));
+        for one in wanted {
+            let read = self.read_replica(one);
+            if let Ok(Read::Batches { read, .. }) = &read {
+                bytes += read.bytes();
+            }
+            reads.push(read);
             if bytes >= RESPONSE_BYTES as usize {
                 break;
             }
         }
-        if is_idle && wait_ms > 0 {
-            poll.until(Instant::now() + Duration::from_millis(wait_ms.into())).await;
-        }
         reads
     }
 
-    async fn fetch(&self, wanted: &[Wanted], wait_ms: i32) -> Result<Vec<(Wanted, Read)>, Error> {
-        let leader = self.leader;
+    fn replica(&self, one: &Wanted) -> Option<Arc<Replica>> {
+        self.replicas.by_id(TopicPartitionId { topic: self.topic, partition: one.index })
+    }
+
+    fn read_replica(&self, one: &Wanted) -> Outcome {
+        let failed = |error| explain(self.leader, one.index, error);
+        let replica = self.replica(one).ok_or_else(|| failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
+        match LeaderRead::read(&replica, one.from, PARTITION_BYTES as usize) {
+            Ok(found) => verified(one, batches(found.batches), found.next, found.view.high_watermark),
+            Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(Read::Restart(replica.view().log_start)),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    async fn fetch(&self, wanted: &[Wanted], wait_ms: i32) -> Result<Vec<Outcome>, Error> {
         let position = |one: &Wanted| ottla_client::Position {
             at: TopicPartition::new(REMOTE_METADATA_TOPIC, one.index),
             offset: one.from.next,
@@ -130,18 +128,34 @@ impl<'a> Source<'a> {
             partition_bytes: PARTITION_BYTES,
             is_committed: false,
         };
-        let answers = self.client.fetch(leader, from, options).await?;
+        let answers = self.client.fetch(self.leader, from, options).await?;
         let mut answers: HashMap<_, _> = answers.into_iter().map(|(at, data)| (at.partition, data)).collect();
         let mut reads = Vec::new();
-        for &one in wanted {
-            let answer = answers.remove(&one.index).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-            let read = match answer.and_then(fetched) {
-                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => self.log_start(one.index).await.map(Read::Restart),
-                read => read,
-            };
-            reads.push((one, read.unwrap_or_else(|error| Read::Failed(explain(leader, one.index, error)))));
+        for one in wanted {
+            reads.push(self.fetched(one, answers.remove(&one.index)).await);
         }
         Ok(reads)
+    }
+
+    async fn fetched(&self, one: &Wanted, answer: Option<PartitionData>) -> Outcome {
+        let failed = |error| explain(self.leader, one.index, error);
+        let answer = answer.ok_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+        match ErrorCode(answer.error_code) {
+            ErrorCode::NONE if answer.diverging_epoch.epoch >= 0 => {
+                Ok(Read::Restart(answer.log_start_offset.max(0)))
+            }
+            ErrorCode::NONE if answer.high_watermark < 0 || answer.preferred_read_replica.0 >= 0 => {
+                Err(failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))
+            }
+            ErrorCode::NONE => {
+                let batches = batches_lenient(answer.records.unwrap_or_default());
+                verified(one, batches, one.from.next, answer.high_watermark)
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => {
+                self.log_start(one.index).await.map(Read::Restart).map_err(failed)
+            }
+            error => Err(failed(error)),
+        }
     }
 
     /// Requests the first offset of a partition. Kafka's Fetch does not name it after an error.
@@ -152,53 +166,8 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Reads a partition that this broker leads. Waits for the disk if there are records before `high_watermark`.
-fn read_replica(replica: &Arc<Replica>, from: Position, high_watermark: Offset) -> Result<Read, ErrorCode> {
-    let position = FetchPosition {
-        from: from.next,
-        current_leader_epoch: -1,
-        last_fetched_epoch: from.epoch,
-        leader_only: true,
-    };
-    let request =
-        ReadRequest { position, max_bytes: 0, at_least_one_batch: false, reader: ReadAs::Uncommitted };
-    let checked = replica.read(&request);
-    if checked.diverging.is_some() || checked.error == ErrorCode::OFFSET_OUT_OF_RANGE {
-        return Ok(Read::Restart(checked.view.log_start));
-    }
-    if checked.error != ErrorCode::NONE {
-        return Err(checked.error);
-    }
-    let mut batches = Vec::new();
-    let mut bytes = 0;
-    if from.next < high_watermark {
-        for batch in replica.batches(from.next) {
-            let batch = batch.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-            if batch.header.next_offset() > high_watermark || bytes >= PARTITION_BYTES as usize {
-                break;
-            }
-            bytes += batch.bytes.len();
-            batches.push(batch);
-        }
-    }
-    // A follower may have replaced the records meanwhile.
-    if replica.view().leader_epoch != checked.view.leader_epoch {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    }
-    Ok(Read::Batches { batches, high_watermark })
-}
-
-fn fetched(answer: PartitionData) -> Result<Read, ErrorCode> {
-    if answer.error_code != 0 {
-        return Err(ErrorCode(answer.error_code));
-    }
-    if answer.diverging_epoch.epoch >= 0 {
-        return Ok(Read::Restart(answer.log_start_offset.max(0)));
-    }
-    if answer.high_watermark < 0 || answer.preferred_read_replica.0 >= 0 {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    }
-    let batches = batches_lenient(answer.records.unwrap_or_default()).collect::<Result<_, _>>();
-    let batches = batches.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
-    Ok(Read::Batches { batches, high_watermark: answer.high_watermark })
+fn verified(one: &Wanted, batches: Batches, next: Offset, high_watermark: Offset) -> Outcome {
+    let read = VerifiedBatches::verify(batches, one.from, next);
+    let read = read.map_err(|reason| format!("partition {} has failed. {reason}", one.index))?;
+    Ok(Read::Batches { read, high_watermark })
 }
