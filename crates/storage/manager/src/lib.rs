@@ -9,112 +9,61 @@
 //! indexes, producer snapshots and recovery points. Checkpoints write to RocksDB, appends never do. The log
 //! start offset is an exception, because segments do not contain it. It is synced before the records are
 //! deleted. The note that a log has lost records is the other exception.
+//!
+//! Each of these modules covers one topic, and imports only from those below it:
+//!
+//! - `integrity` scrubs, repairs and salvages logs.
+//! - `log_dir` opens a log directory, and creates and removes its logs.
+//! - `recovery` loads logs at startup, also after a crash.
+//! - `compaction` replaces sealed segments with cleaned ones.
+//! - `log` appends to, reads and truncates one partition's log.
+//! - `cache` keeps the newest batches in memory, and limits read-ahead.
+//! - `segment` reads, writes and indexes segment files.
+//! - `store` wraps RocksDB.
+//! - `disk` provides file system operations.
+//!
+//! They share the settings in `config`, the errors in `error`, and the file names and store keys in `names`.
 
-mod aborted;
-mod append;
-mod background;
-mod backlog;
-mod batches;
-mod block;
-mod blocks;
-mod checkpoint;
-mod cleanup;
-mod codec;
+mod cache;
+mod compaction;
 mod config;
-mod damaged;
-mod delete;
-mod demand;
-mod dir;
-mod epochs;
-mod examine;
-mod fault;
-mod files;
-mod format;
-mod free;
-mod head;
-mod headers;
-mod high_watermarks;
-mod index;
-mod insert;
-mod leftovers;
-mod load;
-mod loan;
+mod disk;
+mod error;
+mod integrity;
 mod log;
-mod log_start;
-mod loss;
-mod markers;
-mod meta;
-mod move_start;
+mod log_dir;
 mod names;
-mod old_segment;
-mod parallel;
-mod pin;
-#[cfg(test)]
-mod power_cuts;
-mod producers;
-mod put_back;
-mod read;
-mod read_ahead;
-mod reader;
-mod rebuild;
-mod recent;
-mod recover;
-mod registry;
-mod repair;
-mod rewrite;
-mod salvage;
-mod scan;
-mod scrub;
-mod sealed;
-mod seek;
-mod shared;
-mod shared_sync;
-mod space;
-mod start;
-mod state;
+mod recovery;
+mod segment;
 mod store;
-mod store_failure;
-mod stray;
-pub mod survey;
-mod sync;
-mod tail;
-mod text;
-mod time;
-mod transfers;
-mod truncate;
-mod unconfirmed;
-mod verify;
-mod view;
-mod witness;
-mod write;
-mod write_behind;
 
-pub use append::Appended;
-pub use background::{Background, Transfer};
-pub use backlog::Backlog;
-pub use batches::Batches;
+pub use cache::pin::Pin;
+pub use cache::read_ahead::{Lease, ReadAhead};
+pub use compaction::rewrite::SegmentRewrite;
+pub use compaction::sealed::{Piece, SealedSegment};
+pub use compaction::transfers::Transfers;
 pub use config::{DirOptions, LogConfig};
-pub use dir::{CheckpointReport, LogDir};
-pub use fault::{Fault, ReadError};
-pub use format::check_format;
-pub use head::{DetachedHead, HeadDeletion};
-pub use load::{Collect, LoadReport, Loader, PartitionLoader};
+pub use disk::background::{Background, Transfer};
+pub use disk::meta_properties::MetaProperties;
+pub use disk::parallel::{MAX_DISK_THREADS, in_parallel};
+pub use disk::space::check_room;
+pub use error::{Fault, ReadError};
+pub use integrity::repair::Source;
+pub use integrity::salvage::{Consent, Salvage};
+pub use integrity::scrub::{ScrubPosition, Scrubbed};
 pub use log::Log;
-pub use loss::MissingLog;
-pub use meta::MetaProperties;
-pub use parallel::{MAX_DISK_THREADS, in_parallel};
-pub use pin::Pin;
-pub use read::{Part, Slice};
-pub use read_ahead::{Lease, ReadAhead};
-pub use reader::{LogReader, SegmentInfo, TimestampHit};
-pub use repair::Source;
-pub use rewrite::SegmentRewrite;
-pub use salvage::{Consent, Salvage};
-pub use scrub::{ScrubPosition, Scrubbed};
-pub use sealed::{Piece, SealedSegment};
-pub use space::check_room;
-pub use state::Damage;
+pub use log::append::Appended;
+pub use log::delete_segments::{DetachedHead, HeadDeletion};
+pub use log::reader::backlog::Backlog;
+pub use log::reader::batches::Batches;
+pub use log::reader::slice::{Part, Slice};
+pub use log::reader::{LogReader, SegmentInfo, TimestampHit};
+pub use log::state::Damage;
+pub use log_dir::stray::OldLog;
+pub use log_dir::{CheckpointReport, LogDir};
+pub use recovery::loader::{Collect, LoadReport, Loader, PartitionLoader};
+pub use recovery::loss::MissingLog;
+pub use segment::survey;
+pub use segment::write_behind::WriteBehind;
+pub use store::format::check_format;
 pub use store::{Changes, Family, Pair, Store};
-pub use stray::OldLog;
-pub use transfers::Transfers;
-pub use write_behind::WriteBehind;

@@ -1,4 +1,23 @@
 //! One partition's log, for its single owner.
+//!
+//! [`Log`] is the counterpart of Kafka's `UnifiedLog`. Its owner appends, truncates and deletes, while other
+//! threads read and sync through the [`LogReader`]. Most submodules add the methods for one operation to
+//! these two types.
+//!
+//! - `append` appends batches and rolls segments.
+//! - `reader` serves reads by offset and by timestamp.
+//! - `sync` flushes the log to the disk.
+//! - `truncate` removes batches from the end.
+//! - `delete_segments` removes the oldest segments, for example for retention.
+//! - `old_segment` removes the file of a deleted or replaced segment.
+//! - `log_start` stores the log start offset, and `move_log_start` changes it.
+//! - `epochs` maintains the leader epoch cache.
+//! - `aborted_transactions` stores the index of aborted transactions.
+//! - `checkpoint` writes the state of a log to the store.
+//! - `high_watermarks` keeps the checkpointed high watermarks within their logs.
+//! - `state` holds the segments and offsets of one log in memory.
+//! - `dir_state` holds the store, the caches and all else that the logs of a directory share.
+//! - `registry` lists the logs of a directory for Kafka's checkpoint files.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -7,17 +26,28 @@ use ottla_storage_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::RwLock;
 
-use crate::{
-    checkpoint,
-    config::LogConfig,
-    epochs,
-    fault::Fault,
+use self::{
     log_start::LogStart,
-    names,
     reader::{LogReader, SharedDir},
     state::State,
-    text,
 };
+use crate::{config::LogConfig, disk::text, error::Fault, names};
+
+mod aborted_transactions;
+pub(crate) mod append;
+pub(crate) mod checkpoint;
+pub(crate) mod delete_segments;
+pub(crate) mod dir_state;
+pub(crate) mod epochs;
+mod high_watermarks;
+pub(crate) mod log_start;
+mod move_log_start;
+pub(crate) mod old_segment;
+pub(crate) mod reader;
+mod registry;
+pub(crate) mod state;
+mod sync;
+mod truncate;
 
 /// A log that is open for writing. Each partition has one. Use [`Log::close`] for a clean shutdown. Dropping
 /// the log has the effect of a killed process.

@@ -9,6 +9,13 @@
 //!
 //! After a write to a full disk, RocksDB refuses all writes until it is opened again. The next commit that
 //! finds enough space opens RocksDB again.
+//!
+//! The submodules handle the life cycle of the store and the encoding of its values:
+//!
+//! - `format` checks the format version before RocksDB opens the store.
+//! - `corruption` replaces a store that cannot be opened.
+//! - `clean_shutdown` detects how the last run ended, which decides whether the stored checkpoints are valid.
+//! - `codec` encodes the numbers in values. The keys are in [`crate::names`].
 
 use std::{
     io,
@@ -26,12 +33,20 @@ use rocksdb::{
     IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
+use self::failure::StoreFailure;
 use crate::{
-    fault::Fault,
-    space::{is_cramped, space},
-    store_failure::StoreFailure,
-    text::{sync_data_if_there, sync_path},
+    disk::{
+        space::{is_cramped, space},
+        text::{sync_data_if_there, sync_path},
+    },
+    error::Fault,
 };
+
+pub(crate) mod clean_shutdown;
+pub(crate) mod codec;
+pub(crate) mod corruption;
+mod failure;
+pub(crate) mod format;
 
 /// Marker file in the directory of a store with unreadable data. The next start replaces the store.
 pub(crate) const MARK: &str = "DAMAGED";

@@ -1,6 +1,6 @@
 //! The start of a log: the real [`judge`] decides where it ends, and whether it stays closed.
 //!
-//! Simulates `recover.rs` and `rebuild.rs` of `ottla-storage`.
+//! Simulates `recovery/load.rs` and `recovery/rebuild.rs` of `ottla-storage`.
 
 use ottla_storage_core::recovery::{Expected, Gaps, Judgement, Loss, Segment, judge};
 use ottla_types::Offset;

@@ -1,0 +1,169 @@
+//! Writes new segment files in large blocks, past the page cache.
+//!
+//! Compaction writes gigabytes that few readers need soon. With `O_DIRECT`, writes take a third of the
+//! processor time. They also leave no cached data that would delay the syncs of Produce requests
+//! (docs/benchmarks.md).
+
+use std::{
+    fs::File,
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::{Arc, atomic::Ordering},
+};
+
+use rustix::{
+    fs::{OFlags, fcntl_getfl, fcntl_setfl},
+    io::Errno,
+};
+
+use crate::{compaction::transfers::Transfers, error::Fault, log::reader::SharedDir, segment::write::PAGE};
+
+/// Maximum number of bytes per write. Cloud disks count up to this size as one operation.
+const STEP: usize = 256 << 10;
+/// Number of bytes that are written between two checks of the disk's free space.
+const ROOM_STEP: u64 = 1 << 20;
+const PAGE_BYTES: usize = PAGE as usize;
+
+/// Writes a new file from its begin to its end.
+#[derive(Debug)]
+pub(crate) struct BlockWriter {
+    shared: Arc<SharedDir>,
+    path: PathBuf,
+    file: File,
+    /// True if the file is open with `O_DIRECT`.
+    direct: bool,
+    /// The bytes from index `begin` on are not in the file yet. `O_DIRECT` needs an address that is a
+    /// multiple of the page size, so `begin` is seldom 0.
+    buffer: Vec<u8>,
+    begin: usize,
+    written: u64,
+}
+
+impl BlockWriter {
+    /// Creates a writer for an empty file.
+    pub(crate) fn new(shared: &Arc<SharedDir>, path: PathBuf, file: File) -> Self {
+        let direct = shared.direct.load(Ordering::Relaxed) && set_direct(&file, true).is_ok();
+        let shared = Arc::clone(shared);
+        let buffer = Vec::new();
+        Self { shared, path, file, direct, buffer, begin: 0, written: 0 }
+    }
+
+    /// Returns the buffer, for appending the next bytes. Follow this with [`write_steps`](Self::write_steps).
+    pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.buffer
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Writes the buffered bytes in steps of at most 256 KiB. The rest stays in the buffer, because small
+    /// writes cost more.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk is full or fails, and any error of `transfers`.
+    pub(crate) fn write_steps<T: Transfers>(&mut self, transfers: &T) -> Result<(), T::End> {
+        let mut step = step_of(transfers);
+        if self.unwritten() < step {
+            return Ok(());
+        }
+        self.align();
+        while self.unwritten() >= step {
+            self.write(step)?;
+            transfers.transferred(step)?;
+            step = step_of(transfers);
+        }
+        self.align();
+        Ok(())
+    }
+
+    /// Writes the rest of the buffer. The caller syncs the file.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk is full or fails.
+    pub(crate) fn finish(&mut self) -> Result<(), Fault> {
+        self.align();
+        self.write(self.unwritten() / PAGE_BYTES * PAGE_BYTES)?;
+        // The last page is incomplete, and `O_DIRECT` accepts only whole ones.
+        self.leave_direct()?;
+        self.write(self.unwritten())
+    }
+
+    fn unwritten(&self) -> usize {
+        self.buffer.len() - self.begin
+    }
+
+    /// Moves the unwritten bytes to the first address in the buffer that is a multiple of the page size.
+    fn align(&mut self) {
+        // With this reserve, `resize` below does not move the buffer again.
+        self.buffer.reserve(PAGE_BYTES);
+        let begin = self.buffer.as_ptr().align_offset(PAGE_BYTES);
+        if begin != self.begin {
+            let from = self.begin;
+            let len = self.unwritten();
+            self.buffer.resize((begin + len).max(from + len), 0);
+            self.buffer.copy_within(from..from + len, begin);
+            self.buffer.truncate(begin + len);
+            self.begin = begin;
+        }
+    }
+
+    /// Writes the next `bytes` bytes of the buffer.
+    fn write(&mut self, bytes: usize) -> Result<(), Fault> {
+        // The end of the disk is left to producers and the store.
+        if (self.written + bytes as u64) / ROOM_STEP > self.written / ROOM_STEP {
+            crate::check_room(&self.shared.path, ROOM_STEP)?;
+        }
+        let step = self.begin..self.begin + bytes;
+        if self.direct {
+            match self.file.write_all_at(&self.buffer[step.clone()], self.written) {
+                // Disks may have larger blocks than a page. The step is then written through the page cache.
+                Err(e) if e.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
+                    tracing::info!("O_DIRECT is not supported: compaction uses the page cache");
+                    self.shared.direct.store(false, Ordering::Relaxed);
+                    self.leave_direct()?;
+                }
+                written => {
+                    written.map_err(Fault::io("write", &self.path))?;
+                    self.advance(bytes);
+                    return Ok(());
+                }
+            }
+        }
+        self.file.write_all_at(&self.buffer[step], self.written).map_err(Fault::io("write", &self.path))?;
+        #[cfg(test)]
+        crate::disk::power_cuts::before_sync(&self.file, false);
+        // One large sync at the end would delay the syncs of Produce requests.
+        self.file.sync_data().map_err(Fault::io("sync", &self.path))?;
+        self.advance(bytes);
+        Ok(())
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.begin += bytes;
+        self.written += bytes as u64;
+    }
+
+    fn leave_direct(&mut self) -> Result<(), Fault> {
+        if std::mem::take(&mut self.direct) {
+            set_direct(&self.file, false).map_err(Fault::io("set the flags of", &self.path))?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the size of the next write: a multiple of the page size.
+fn step_of(transfers: &impl Transfers) -> usize {
+    transfers.next_bytes().clamp(PAGE_BYTES, STEP) / PAGE_BYTES * PAGE_BYTES
+}
+
+fn set_direct(file: &File, direct: bool) -> io::Result<()> {
+    let mut flags = fcntl_getfl(file)?;
+    flags.set(OFlags::DIRECT, direct);
+    Ok(fcntl_setfl(file, flags)?)
+}

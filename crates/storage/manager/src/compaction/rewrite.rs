@@ -1,0 +1,247 @@
+//! Replaces sealed segments by one new segment, for log compaction.
+//!
+//! The steps on disk are Kafka's, so that either broker can finish what the other began:
+//!
+//! 1. Write `<base>.log.cleaned` and sync it. A crash up to here leaves the old segments; a start removes the
+//!    file.
+//! 2. Rename it to `.log.swap`, and sync the directory. From here on a start completes the replacement.
+//! 3. Rename the old files to `.log.deleted`, and the new one to `.log`.
+//!
+//! The checkpoint in the store describes the old segments until step 2, and the new one after step 3. In
+//! between, it describes neither. A start after a crash then verifies the segments on disk.
+
+use std::{
+    fs::{self, File},
+    path::Path,
+    sync::Arc,
+};
+
+use ottla_records::BatchHeader;
+use ottla_types::Offset;
+
+use crate::{
+    compaction::{
+        block_writer::BlockWriter,
+        sealed::{self, SealedSegment},
+        transfers::Transfers,
+    },
+    disk::gradual_delete::rename_if_there,
+    error::Fault,
+    log::{checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
+    segment::{
+        file_cache::{Handle, SealedIndex},
+        index::Index,
+        leftovers,
+    },
+};
+
+/// A new segment that will replace a run of sealed segments. Dropping it removes its file.
+#[derive(Debug)]
+pub struct SegmentRewrite {
+    reader: Arc<LogReader>,
+    old: Vec<SealedSegment>,
+    out: BlockWriter,
+    segment: Segment,
+    index: Index,
+    interval: u32,
+    next: Offset,
+}
+
+impl SegmentRewrite {
+    /// Begins a segment that will replace `old`, a contiguous run of sealed segments of one log. `interval`
+    /// is `index.interval.bytes`.
+    ///
+    /// # Errors
+    /// [`Fault::Broken`] if the log was removed, or an earlier write or replacement failed. The next start
+    /// completes that replacement. A second `.log.cleaned` file could make the start discard the
+    /// replacement's new segment. Another [`Fault`] if the disk fails, or if `old` has several segments and
+    /// the disk has no room for a copy of all. A single segment needs room only for the batches that stay.
+    ///
+    /// # Panics
+    /// If `old` is empty.
+    pub fn begin(old: &[SealedSegment], interval: u32) -> Result<Self, Fault> {
+        let first = old.first().expect("a segment to replace");
+        let last = old.last().expect("a last segment");
+        let reader = Arc::clone(&first.reader);
+        let base = first.base_offset();
+        // Removals take this lock. After a removal, a new log may use the same path.
+        let not_removed = reader.syncing.lock();
+        if reader.is_removed() || reader.state.read().broken {
+            return Err(Fault::Broken { path: reader.path() });
+        }
+        let path = reader.segment_path(base).with_extension("log.cleaned");
+        if old.len() > 1 {
+            crate::check_room(&reader.shared.path, old.iter().map(SealedSegment::size).sum())?;
+        }
+        let options = || File::options().read(true).write(true).create(true).truncate(true).open(&path);
+        let file = reader.shared.files.with_room(|| options().map_err(Fault::io("create", &path)))?;
+        drop(not_removed);
+        Ok(Self {
+            old: old.to_vec(),
+            out: BlockWriter::new(&reader.shared, path, file),
+            segment: Segment::new(base, last.created),
+            index: Index::default(),
+            interval,
+            next: base,
+            reader,
+        })
+    }
+
+    /// Adds a batch. `append` writes it to the end of the buffer and returns its header. If `append` returns
+    /// `None`, it has written nothing.
+    ///
+    /// # Errors
+    /// [`Fault::Segment`] if the offsets of the batch do not follow the last batch. Another [`Fault`] if the
+    /// disk is full or fails, and any error of `append` or `transfers`.
+    pub fn add<T: Transfers>(
+        &mut self,
+        transfers: &T,
+        append: impl FnOnce(&mut Vec<u8>) -> Result<Option<BatchHeader>, T::End>,
+    ) -> Result<(), T::End> {
+        let Some(header) = append(self.out.buffer())? else { return Ok(()) };
+        let position = self.segment.size;
+        let ordered = header.base_offset >= self.next && header.next_offset() <= self.end();
+        if !ordered || !self.segment.note(&mut self.index, &header, self.interval) {
+            let what = "the offsets of a batch do not fit into the segment: check the disk for errors";
+            return Err(Fault::Segment { path: self.out.path().to_owned(), position, what }.into());
+        }
+        self.next = header.next_offset();
+        self.out.write_steps(transfers)
+    }
+
+    /// Returns the offset after the last batch.
+    #[must_use]
+    pub fn next_offset(&self) -> Offset {
+        self.next
+    }
+
+    /// Returns the size in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.segment.size
+    }
+
+    /// Returns the base offset of the last old segment with batches, unless that is the first one. The new
+    /// segment must end after this offset. Otherwise, a start after a crash would keep that old segment
+    /// beside the new one.
+    #[must_use]
+    pub fn must_reach(&self) -> Option<Offset> {
+        self.old[1..].iter().rfind(|old| old.size > 0).map(SealedSegment::base_offset)
+    }
+
+    fn end(&self) -> Offset {
+        self.old.last().map_or(0, |old| old.end)
+    }
+
+    /// Replaces the old segments by the new one. Readers of old segments can finish. Returns false and
+    /// changes nothing if the log was meanwhile truncated or removed, or has lost one of the segments. Frees
+    /// the space of the old segments in steps, and calls `transfers` before each.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails. If that happens halfway, the log accepts no more writes, and
+    /// a restart recovers it.
+    pub fn replace(mut self, transfers: &impl Transfers) -> Result<bool, Fault> {
+        self.out.finish()?;
+        self.keep_modification_time()?;
+        let path = self.out.path();
+        sync_all(self.out.file(), path)?;
+        let reader = Arc::clone(&self.reader);
+        let shared = Arc::clone(&reader.shared);
+        let locks = (shared.checkpointing.lock(), reader.syncing.lock());
+        let there = {
+            let state = reader.state.read();
+            sealed::place(&self.old, &state).is_some() && !state.broken && !reader.is_removed()
+        };
+        if !there {
+            return Ok(false);
+        }
+        // The index files of the old segments would be wrong for the new one. Kafka rebuilds missing ones.
+        shared.files.with_room(|| leftovers::remove_kafka_indexes(&reader.path(), self.range()))?;
+        // Open the directory first: without a file descriptor, the replacement could not be completed.
+        let dir = reader.path();
+        let dir = shared.files.with_room(|| File::open(&dir).map_err(Fault::io("open", &dir)))?;
+        checkpoint::write_before_replacement(&reader, &self.range())?;
+        let swap = path.with_extension("swap");
+        fs::rename(path, &swap).map_err(Fault::io("rename", path))?;
+        let old = self.swap_in(&swap, &dir).inspect_err(|_| reader.state.write().broken = true)?;
+        drop(locks);
+        old.iter().try_for_each(|segment| segment.remove(&|| transfers.transferred(0).is_ok()))?;
+        Ok(true)
+    }
+
+    fn range(&self) -> std::ops::Range<Offset> {
+        self.segment.base..self.end()
+    }
+
+    /// Completes the replacement. Returns the old segments, whose files the caller removes. After an error,
+    /// the state in memory may not match the files until a restart.
+    fn swap_in(&self, swap: &Path, dir: &File) -> Result<Vec<OldSegment>, Fault> {
+        let reader = &self.reader;
+        let sync_names = || sync_all(dir, &reader.path());
+        sync_names()?;
+        let segment = self.new_segment();
+        {
+            // Readers open files by name, so names and state change together.
+            let mut state = reader.state.write();
+            let place = sealed::place(&self.old, &state)
+                .expect("segments change only under the lock that `replace` holds");
+            // Newest first: if this stops halfway, the log still has its first segment.
+            for old in self.old.iter().rev() {
+                rename_if_there(&reader.segment_path(old.base_offset()))?;
+            }
+            let path = reader.segment_path(self.segment.base);
+            fs::rename(swap, &path).map_err(Fault::io("rename", swap))?;
+            state.segments.splice(place..place + self.old.len(), [segment]);
+            state.damage.retain(|damage| !self.range().contains(&damage.segment));
+            state.truncations = state.truncations.wrapping_add(1);
+            while state.tail.front().is_some_and(|batch| batch.base < self.end()) {
+                state.tail.pop_front();
+            }
+        }
+        // A reader may have opened the new file in place of an old one, because the first two have the same
+        // name. So the old files are removed by their new names.
+        let old = self.old.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
+        sync_names()?;
+        // Until the next checkpoint, a start verifies the new segment.
+        checkpoint::write_one(reader, false, true).or_else(Fault::unless_temporary)?;
+        Ok(old)
+    }
+
+    /// Sets the file's modification time to that of the last old segment. Kafka uses this time for records
+    /// without timestamps.
+    fn keep_modification_time(&self) -> Result<(), Fault> {
+        let Some(last) = self.old.last() else { return Ok(()) };
+        let old = self.reader.open_segment(&last.handle)?;
+        let copied = old.metadata().and_then(|old| self.out.file().set_modified(old.modified()?));
+        copied.map_err(Fault::io("set the time of", self.out.path()))
+    }
+
+    fn new_segment(&self) -> Segment {
+        let mut index = self.index.clone();
+        index.shrink();
+        let handle = Handle::new(self.segment.base);
+        *handle.index.lock() = SealedIndex::Held(Arc::new(index));
+        Segment { handle, ..self.segment.clone() }
+    }
+}
+
+impl Drop for SegmentRewrite {
+    fn drop(&mut self) {
+        let _not_removed = self.reader.syncing.lock();
+        if !self.reader.is_removed() {
+            // After a replacement, the file no longer exists. If the removal fails, the next start removes
+            // the file.
+            let _ = fs::remove_file(self.out.path());
+        }
+    }
+}
+
+/// Syncs a file or a directory.
+fn sync_all(file: &File, path: &Path) -> Result<(), Fault> {
+    #[cfg(test)]
+    crate::disk::power_cuts::before_sync(file, true);
+    file.sync_all().map_err(Fault::io("sync", path))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,302 @@
+//! Reads sealed segments from begin to end, for log compaction and tiered storage.
+
+use std::{
+    fs::File,
+    io::{self, IoSliceMut},
+    ops::ControlFlow,
+    os::unix::fs::FileExt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use ottla_records::BatchHeader;
+use ottla_types::Offset;
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+use crate::{
+    compaction::transfers::Transfers,
+    error::Fault,
+    log::{
+        reader::LogReader,
+        state::{Segment, State},
+    },
+    segment::{
+        checksums::{digest, is_sound},
+        file_cache::Handle,
+        index::Index,
+        scan::{self, NOT_FOLLOWED, Scanner},
+    },
+};
+
+/// Size in bytes from which a batch's length is checked before the batch is read. Only few batches are so
+/// large. The check leaves a page in the page cache, and the kernel would then read the file in many small
+/// parts.
+const LARGE: usize = 8 << 20;
+/// `RWF_DONTCACHE`, since Linux 6.14.
+const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
+
+/// A segment that gets no more batches.
+#[derive(Clone, Debug)]
+pub struct SealedSegment {
+    pub(crate) reader: Arc<LogReader>,
+    pub(crate) handle: Arc<Handle>,
+    pub(crate) size: u64,
+    pub(crate) created: i64,
+    /// Base offset of the next segment.
+    pub(crate) end: Offset,
+    /// Value of `State::cuts` when the segment was listed.
+    pub(crate) cuts: u32,
+}
+
+impl LogReader {
+    /// Returns the sealed segments with a base offset below `end`, oldest first.
+    #[must_use]
+    pub fn sealed_segments(self: &Arc<Self>, end: Offset) -> Vec<SealedSegment> {
+        let state = self.state.read();
+        let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
+        pairs
+            .take_while(|(segment, _)| segment.base < end)
+            .map(|(segment, next)| SealedSegment {
+                reader: Arc::clone(self),
+                handle: Arc::clone(&segment.handle),
+                size: segment.size,
+                created: segment.created,
+                end: next.base,
+                cuts: state.cuts,
+            })
+            .collect()
+    }
+}
+
+/// Returns the position of the segments `listed` in the log, or `None` if one is missing or the log was
+/// truncated.
+pub(crate) fn place(listed: &[SealedSegment], state: &State) -> Option<usize> {
+    let place = state.segment_of(listed.first()?.base_offset());
+    let found = state.segments.get(place..place + listed.len())?;
+    let same = |(old, found): (&SealedSegment, &Segment)| {
+        Arc::ptr_eq(&old.handle, &found.handle) && old.size == found.size && old.cuts == state.cuts
+    };
+    let sealed = place + listed.len() < state.segments.len();
+    (sealed && listed.iter().zip(found).all(same)).then_some(place)
+}
+
+impl SealedSegment {
+    /// True if the log was truncated or removed since `listed` was listed, or has lost one of the segments. A
+    /// failed read is then no sign of a broken disk.
+    #[must_use]
+    pub fn are_outdated(listed: &[Self]) -> bool {
+        listed.first().is_some_and(|first| {
+            let state = first.reader.state.read();
+            // A replacement that failed halfway is an error of the disk.
+            first.reader.is_removed() || !state.broken && place(listed, &state).is_none()
+        })
+    }
+
+    /// True if the segment was deleted from the head of the log, and the log was not truncated.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        let state = self.reader.state.read();
+        state.cuts == self.cuts && self.end <= state.segments[0].base
+    }
+
+    /// Sets the offset up to which the log is cleaned. [`LogDir::write_cleaned_offsets`] writes it to disk.
+    /// Does nothing if the log was truncated since the segment was listed.
+    ///
+    /// [`LogDir::write_cleaned_offsets`]: crate::LogDir::write_cleaned_offsets
+    pub fn set_cleaned_to(&self, offset: Offset) {
+        {
+            // Truncations hold this lock, so none happens between the check and the update.
+            let _sync = self.reader.syncing.lock();
+            if self.reader.state.read().cuts != self.cuts {
+                return;
+            }
+            self.reader.cleaned.store(offset, Ordering::Relaxed);
+        }
+        self.reader.shared.cleaned_file.lock().outdated = true;
+    }
+
+    /// Returns the base offset.
+    #[must_use]
+    pub fn base_offset(&self) -> Offset {
+        self.handle.base
+    }
+
+    /// Returns the size in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Returns the base offset of the next segment. Every batch of this segment ends before that offset.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+
+    /// Reads the segment in steps, which `transfers` controls. After each step, passes the complete batches
+    /// to `each`. Returns false if `each` has ended the reading with [`ControlFlow::Break`]. `buffer` holds
+    /// one step and the beginning of an incomplete batch.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails or a batch is malformed, and any error of `transfers` or `each`.
+    pub fn read<T: Transfers>(
+        &self,
+        transfers: &T,
+        buffer: &mut Vec<u8>,
+        mut each: impl FnMut(Piece<'_>) -> Result<ControlFlow<()>, T::End>,
+    ) -> Result<bool, T::End> {
+        let file = self.reader.open_segment(&self.handle)?;
+        // The buffer has `filled` bytes from `position` on.
+        let mut position = 0;
+        let mut filled = 0;
+        let mut sum = 0;
+        while position < self.size {
+            let step = transfers.next_bytes();
+            let got = self.read_step(&file, position + filled as u64, step, filled, buffer)?;
+            transfers.transferred(got)?;
+            filled += got;
+            let mut len = 0;
+            while let Some(header) = self.header(position + len as u64, &buffer[len..filled])? {
+                if header.size_in_bytes() > filled - len {
+                    if header.size_in_bytes() > LARGE {
+                        self.check_length(&file, position + len as u64, &header)?;
+                    }
+                    break;
+                }
+                // Compaction may drop such a batch because of its header alone.
+                if (header.is_transactional() || header.is_control())
+                    && !is_sound(&(header, &buffer[len..len + header.size_in_bytes()]))
+                {
+                    return Err(self.reader.unreadable(self.handle.base, position + len as u64).into());
+                }
+                len += header.size_in_bytes();
+                sum = digest(sum, &header);
+            }
+            if len > 0 {
+                let piece = Piece { bytes: &buffer[..len], segment: self, position };
+                if each(piece)?.is_break() {
+                    return Ok(false);
+                }
+                buffer.copy_within(len..filled, 0);
+                position += len as u64;
+                filled -= len;
+            } else if got == 0 {
+                return Err(self.damage(position, "the segment ends within a batch").into());
+            }
+        }
+        // Checksums do not cover offsets and leader epochs. A copy would hide their damage.
+        let view = self.reader.views().into_iter().find(|view| Arc::ptr_eq(&view.handle, &self.handle));
+        match view.map(|view| self.reader.with_index(&view, Index::end)).transpose()? {
+            Some(end) if end.digest != sum => Err(self.reader.unreadable(self.handle.base, 0).into()),
+            _ => Ok(true),
+        }
+    }
+
+    /// Reads up to `step` bytes at `position` into the buffer, behind its first `filled` bytes. Steps of
+    /// one size begin at multiples of it, because the kernel would otherwise read pages twice.
+    fn read_step(
+        &self,
+        file: &File,
+        position: u64,
+        step: usize,
+        filled: usize,
+        buffer: &mut Vec<u8>,
+    ) -> Result<usize, Fault> {
+        let wanted = step.min(usize::try_from(self.size - position).unwrap_or(usize::MAX));
+        if buffer.len() < filled + wanted {
+            buffer.resize(filled + wanted, 0);
+        }
+        let out = &mut buffer[filled..filled + wanted];
+        let got = read_once(file, out, position, &self.reader.shared.reads_once)
+            .map_err(|e| Fault::io("read", self.reader.segment_path(self.handle.base))(e))?;
+        if got < wanted {
+            return Err(self.damage(position, "the file is shorter than before"));
+        }
+        Ok(got)
+    }
+
+    /// Parses the batch header at the beginning of `bytes`. Returns `None` if the header is incomplete.
+    fn header(&self, position: u64, bytes: &[u8]) -> Result<Option<BatchHeader>, Fault> {
+        if bytes.len() < BatchHeader::LEN {
+            return Ok(None);
+        }
+        BatchHeader::parse(bytes).map(Some).map_err(|_| self.damage(position, "a batch header is invalid"))
+    }
+
+    /// Checks that the length of a large batch is not damaged.
+    fn check_length(&self, file: &File, position: u64, header: &BatchHeader) -> Result<(), Fault> {
+        let mut window = Vec::new();
+        let followed = Scanner::new(file, self.size, BatchHeader::LEN, &mut window)
+            .is_followed(position, header)
+            .map_err(|e| Fault::io("read", self.reader.segment_path(self.handle.base))(e))?;
+        if followed { Ok(()) } else { Err(self.damage(position, NOT_FOLLOWED)) }
+    }
+
+    fn damage(&self, position: u64, what: &'static str) -> Fault {
+        Fault::Segment { path: self.reader.segment_path(self.handle.base), position, what }
+    }
+}
+
+/// Whole batches of a segment, one after the other.
+#[derive(Clone, Copy, Debug)]
+pub struct Piece<'a> {
+    /// The batches' bytes.
+    pub bytes: &'a [u8],
+    segment: &'a SealedSegment,
+    position: u64,
+}
+
+impl<'a> Piece<'a> {
+    /// Iterates over the batches: position in `bytes`, header, and payload.
+    pub fn batches(self) -> impl Iterator<Item = (usize, BatchHeader, &'a [u8])> {
+        let mut at = 0;
+        std::iter::from_fn(move || {
+            // `SealedSegment::read` has parsed these headers before.
+            let header = BatchHeader::parse(self.bytes.get(at..)?).ok()?;
+            let begin = at;
+            at += header.size_in_bytes();
+            Some((begin, header, &self.bytes[begin + BatchHeader::LEN..at]))
+        })
+    }
+
+    /// Verifies the checksums of all batches.
+    ///
+    /// # Errors
+    /// [`Fault`] for the first damaged batch.
+    pub fn verify(self) -> Result<(), Fault> {
+        let SealedSegment { reader, handle, .. } = self.segment;
+        let damaged = |(at, header, _): &(usize, BatchHeader, _)| {
+            !is_sound(&(*header, &self.bytes[*at..*at + header.size_in_bytes()]))
+        };
+        let first = self.batches().find(damaged);
+        first.map_or(Ok(()), |(at, ..)| Err(reader.unreadable(handle.base, self.position + at as u64)))
+    }
+
+    /// Returns the error for a batch with invalid records, which begins at byte `at`.
+    #[must_use]
+    pub fn damaged_at(&self, at: usize) -> Fault {
+        self.segment
+            .damage(self.position + at as u64, "a batch has invalid records: check the disk for errors")
+    }
+}
+
+/// Reads from `position` until `out` is full or the file ends, and returns the number of bytes.
+///
+/// The read uses `RWF_DONTCACHE`, so that it neither adds pages to the page cache nor evicts any. If the
+/// kernel, an emulator or the file system refuses the flag, `is_supported` is cleared and plain reads follow.
+fn read_once(file: &File, out: &mut [u8], position: u64, is_supported: &AtomicBool) -> io::Result<usize> {
+    scan::fill(out, position, |out, at| {
+        if is_supported.load(Ordering::Relaxed) {
+            match preadv2(file, &mut [IoSliceMut::new(out)], at, DONTCACHE) {
+                Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => {
+                    tracing::info!("RWF_DONTCACHE is not supported: segments stay in the page cache");
+                    is_supported.store(false, Ordering::Relaxed);
+                }
+                read => return Ok(read?),
+            }
+        }
+        file.read_at(out, at)
+    })
+}

@@ -1,0 +1,104 @@
+//! Deletes directories of removed logs in the background.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use ottla_service::Thread;
+use parking_lot::Mutex;
+
+use crate::disk::gradual_delete::{self, OpenFiles};
+
+/// Deletes directories on one thread, which exists only while there is work.
+#[derive(Debug, Default)]
+pub(crate) struct Deleter {
+    work: Arc<Work>,
+    thread: Mutex<Option<Thread>>,
+}
+
+#[derive(Debug, Default)]
+struct Work {
+    queue: Mutex<Queue>,
+    /// True once a caller waits for the end.
+    hurry: AtomicBool,
+    disk_full: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    logs: Vec<RemovedLog>,
+    running: bool,
+}
+
+#[derive(Debug)]
+struct RemovedLog {
+    path: PathBuf,
+    /// Files that readers have not finished with, with their base offsets.
+    read: OpenFiles,
+}
+
+impl Deleter {
+    /// Deletes the directory `path` of a removed log later. `read` has the files that readers have not
+    /// finished with. Failures are logged, and the next start tries again.
+    pub(crate) fn delete(&self, path: PathBuf, read: OpenFiles) {
+        {
+            let mut queue = self.work.queue.lock();
+            queue.logs.push(RemovedLog { path, read });
+            if queue.running {
+                return;
+            }
+            queue.running = true;
+        }
+        let work = Arc::clone(&self.work);
+        match Thread::start("log-delete", move || run(&work)) {
+            Ok(thread) => *self.thread.lock() = Some(thread),
+            Err(error) => {
+                tracing::warn!(%error, "cannot start a thread to delete removed logs: the next start deletes them");
+                self.work.queue.lock().running = false;
+            }
+        }
+    }
+
+    /// Sets whether the disk is full. Disk space is then freed at once, and not in small steps.
+    pub(crate) fn set_disk_full(&self, full: bool) {
+        self.work.disk_full.store(full, Ordering::Relaxed);
+    }
+
+    /// Waits until all directories are deleted. Their disk space is then freed at once, and not in small
+    /// steps.
+    pub(crate) fn finish(&self) {
+        self.work.hurry.store(true, Ordering::Relaxed);
+        self.wait();
+    }
+
+    /// Waits until all directories are deleted.
+    pub(crate) fn wait(&self) {
+        let thread = self.thread.lock().take();
+        if let Some(thread) = thread {
+            thread.join();
+        }
+    }
+}
+
+fn run(work: &Work) {
+    let gently = || ![&work.hurry, &work.disk_full].iter().any(|flag| flag.load(Ordering::Relaxed));
+    loop {
+        let RemovedLog { path, read } = {
+            let mut queue = work.queue.lock();
+            match queue.logs.pop() {
+                Some(log) => log,
+                None => {
+                    queue.running = false;
+                    return;
+                }
+            }
+        };
+        if let Err(error) = gradual_delete::remove_dir(&path, &read, &gently) {
+            tracing::warn!(path = %path.display(), %error, "cannot delete a removed log: the next start tries again");
+        }
+    }
+}

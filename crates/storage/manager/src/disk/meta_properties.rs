@@ -1,0 +1,145 @@
+//! `meta.properties`: the identity of a log dir.
+
+use std::{collections::BTreeMap, fmt::Write as _, io, path::Path};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ottla_types::NodeId;
+use uuid::Uuid;
+
+use crate::{disk::text, error::Fault};
+
+const FILE: &str = "meta.properties";
+
+/// Remedy for a file without an identity. Formatting the directory again would lose its data.
+const RESTORE: &str = "Write version=1, node.id and cluster.id as the other log dirs or nodes have them. Or move the file \
+                       away and run `ottla storage format -g -t CLUSTER_ID` with their cluster.id";
+
+/// Identity of a log dir, written when it is formatted (KIP-631, KIP-858). Version 1 of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MetaProperties {
+    /// `cluster.id`: usually 22 characters, but operators can choose any text.
+    pub cluster_id: String,
+    /// `node.id`.
+    pub node_id: NodeId,
+    /// `directory.id`: random for every directory. `None` for directories that Kafka before 3.7 formatted.
+    pub directory_id: Option<Uuid>,
+}
+
+impl MetaProperties {
+    /// Reads the file of the directory `dir`. Returns `None` if the directory is not formatted.
+    pub fn read(dir: &Path) -> Result<Option<Self>, Fault> {
+        let path = dir.join(FILE);
+        let Some(text) = text::read_optional(&path)? else { return Ok(None) };
+        let damaged = |what: String| Fault::Damaged { path: path.clone(), what };
+        let values = parse_properties(&text);
+        let value = |key: &str| {
+            values.get(key).cloned().ok_or_else(|| damaged(format!("it has no {key}. {RESTORE}")))
+        };
+        match value("version")?.as_str() {
+            "1" => {}
+            "0" => {
+                return Err(damaged(
+                    "version 0 belongs to a ZooKeeper cluster: migrate it with Kafka 3.9 first".into(),
+                ));
+            }
+            other => return Err(damaged(format!("version {other} is not supported"))),
+        }
+        let node_id = value("node.id")?;
+        let node_id = node_id
+            .parse()
+            .map_err(|_| damaged(format!("node.id {node_id:?} is not a number. {RESTORE}")))?;
+        let directory_id = match values.get("directory.id") {
+            None => None,
+            Some(id) => {
+                let bad = || {
+                    damaged(format!(
+                        "directory.id {id:?} is not an id. Remove the line: the next start creates a new id, with which a \
+                         controller of a dynamic quorum has to join it again"
+                    ))
+                };
+                Some(parse_id(id).ok_or_else(bad)?)
+            }
+        };
+        Ok(Some(Self { cluster_id: value("cluster.id")?, node_id, directory_id }))
+    }
+
+    /// Writes and syncs the file. Replaces an existing one.
+    pub fn write(&self, dir: &Path) -> Result<(), Fault> {
+        let mut text = String::from("#\n");
+        writeln!(text, "cluster.id={}", self.cluster_id).expect("writing to a string cannot fail");
+        if let Some(id) = self.directory_id {
+            writeln!(text, "directory.id={}", URL_SAFE_NO_PAD.encode(id.as_bytes()))
+                .expect("writing to a string cannot fail");
+        }
+        writeln!(text, "node.id={}\nversion=1", self.node_id).expect("writing to a string cannot fail");
+        text::replace(&dir.join(FILE), text.as_bytes(), true)
+    }
+
+    /// Formats `dir` as a log dir: creates the directory if needed and writes the file. Returns an error if
+    /// it is formatted already.
+    pub fn format(&self, dir: &Path) -> Result<(), Fault> {
+        match std::fs::create_dir_all(dir) {
+            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(Fault::io("create", dir)(e)),
+            _ => {}
+        }
+        if Self::read(dir)?.is_some() {
+            return Err(Fault::AlreadyFormatted { path: dir.to_path_buf() });
+        }
+        self.write(dir)
+    }
+}
+
+fn parse_id(text: &str) -> Option<Uuid> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    Some(Uuid::from_bytes(bytes.try_into().ok()?))
+}
+
+/// Parses lines of `key=value`, as Java's properties write them for plain keys.
+fn parse_properties(text: &str) -> BTreeMap<String, String> {
+    text.lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with(['#', '!']))
+        .filter_map(|line| line.split_once(['=', ':']))
+        .map(|(key, value)| (key.trim().to_owned(), value.trim().replace("\\:", ":").replace("\\=", "=")))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_files_of_kafka_and_its_own() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        assert_eq!(MetaProperties::read(dir.path()).expect("no error"), None);
+        let kafka = "#\n#Sun Nov 22 19:38:39 UTC 2026\nnode.id=7\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\nversion=1\n\
+                     cluster.id=4L6g3nShT-eMCtK--X86sw\n";
+        std::fs::write(dir.path().join(FILE), kafka).expect("writes");
+        let meta = MetaProperties::read(dir.path()).expect("reads").expect("is there");
+        assert_eq!(meta.node_id, 7);
+        assert_eq!(meta.cluster_id, "4L6g3nShT-eMCtK--X86sw");
+        assert_eq!(meta.directory_id, Some(Uuid::from_u128(1)));
+        assert!(matches!(meta.format(dir.path()), Err(Fault::AlreadyFormatted { .. })));
+
+        let other = dir.path().join("a/b");
+        meta.format(&other).expect("formats");
+        assert_eq!(MetaProperties::read(&other).expect("reads"), Some(meta));
+    }
+
+    #[test]
+    fn names_damage_and_remedy() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        for (text, word, remedy) in [
+            ("version=1\nnode.id=x\ncluster.id=c\n", "not a number", "Write version=1"),
+            ("node.id=1\n", "it has no version", "storage format -g -t"),
+            ("version=1\nnode.id=1\n", "it has no cluster.id", "as the other log dirs or nodes"),
+            ("version=1\nnode.id=1\ncluster.id=c\ndirectory.id=?\n", "not an id", "Remove the line"),
+        ] {
+            std::fs::write(dir.path().join(FILE), text).expect("writes");
+            let fault = MetaProperties::read(dir.path()).expect_err("refused").to_string();
+            assert!(fault.contains(word) && fault.contains(remedy), "{fault}");
+            // Formatting over the file would lose the data, so the file must be moved away first.
+            assert!(!fault.contains("storage format") || fault.contains("move the file away"), "{fault}");
+        }
+    }
+}

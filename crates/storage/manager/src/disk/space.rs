@@ -1,0 +1,41 @@
+//! Free space of a volume, and the size of the reserve that a log dir keeps for its store.
+
+use std::{io, path::Path};
+
+use crate::error::Fault;
+
+/// Maximum size of the reserve in bytes. The store's write-ahead log has up to 8 MiB.
+const MAX_SIZE: u64 = 16 << 20;
+
+/// Small volumes reserve only their size divided by this number.
+const FRACTION: u64 = 16;
+
+/// Returns the size of a path's volume and its free space, both in bytes.
+pub(crate) fn space(path: &Path) -> Result<(u64, u64), Fault> {
+    let found = rustix::fs::statvfs(path).map_err(Fault::os("read the free space of", path))?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+    Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
+}
+
+/// Checks that the disk of the existing `path` has space for `bytes` more bytes, beside the reserve.
+///
+/// # Errors
+/// [`Fault`] for a full disk if there is too little space; another one if the disk fails.
+pub fn check_room(path: &Path, bytes: u64) -> Result<(), Fault> {
+    let (total, free) = space(path)?;
+    if free >= bytes.saturating_add(reserve_of(total)) {
+        return Ok(());
+    }
+    let text = format!("the disk has only {free} bytes left");
+    Err(Fault::io("write", path)(io::Error::new(io::ErrorKind::StorageFull, text)))
+}
+
+/// Returns the size of the reserve on a volume of `total` bytes.
+pub(crate) fn reserve_of(total: u64) -> u64 {
+    (total / FRACTION).min(MAX_SIZE)
+}
+
+/// True if the disk has less room than the broker needs to accept records again.
+pub(crate) fn is_cramped(path: &Path) -> bool {
+    space(path).is_ok_and(|(total, free)| free < 3 * reserve_of(total))
+}

@@ -1,0 +1,75 @@
+//! Puts a segment in the place of lost files (docs/adr/0081).
+
+use std::{fs, sync::Arc};
+
+use ottla_records::Stamped;
+
+use crate::{
+    disk::text::sync_path,
+    error::Fault,
+    log::{Log, epochs, state::Segment},
+    segment::{file_cache::SealedIndex, index::Index},
+};
+
+impl Log {
+    /// Moves the log start back to the first of `batches`, which must reach up to the first segment. Does
+    /// nothing if the log starts there already. [`attach_head`](Self::attach_head) must follow, and stores
+    /// the new start.
+    ///
+    /// # Errors
+    /// [`Fault::OutOfOrder`] if the batches do not fit; another [`Fault`] if the disk fails or is full.
+    pub fn prepend(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+        let start = self.log_start();
+        let base = batches.first().map_or(start, |first| first.header.base_offset);
+        if base == start {
+            return Ok(());
+        }
+        // A crash may have left the file of an earlier attempt.
+        self.delete_below_start()?;
+        self.insert_segment(batches)?;
+        let mut state = self.reader.state.write();
+        state.log_start = base;
+        epochs::truncate_from_start(&mut state.epochs, start);
+        state.epochs_changed = true;
+        Ok(())
+    }
+
+    /// Writes and syncs a segment whose offsets the log lacks. The batches must reach up to the next segment.
+    /// An empty segment with the same base offset is replaced.
+    pub(crate) fn insert_segment(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+        let Some(base) = batches.first().map(|first| first.header.base_offset) else { return Ok(()) };
+        let reader = &self.reader;
+        let mut segment = Segment::new(base, reader.shared.clock.wall().0);
+        let mut index = Index::default();
+        let fits =
+            batches.iter().all(|it| segment.note(&mut index, &it.header, self.config.index_interval_bytes));
+        let _locks = (reader.shared.checkpointing.lock(), reader.syncing.lock());
+        let end = batches.last().map(|last| last.header.next_offset());
+        let is_next = |other: &&Segment| other.base > base || (other.base == base && other.size > 0);
+        let next = reader.state.read().segments.iter().find(is_next).map(|next| next.base);
+        if !fits || end != next {
+            return Err(Fault::OutOfOrder {
+                path: reader.path(),
+                given: base,
+                log_end: next.unwrap_or(base),
+            });
+        }
+        *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index));
+
+        let path = reader.segment_path(base);
+        // A start removes files with this ending.
+        let unfinished = path.with_extension("log.cleaned");
+        let bytes: Vec<u8> = batches.iter().flat_map(Stamped::to_bytes).collect();
+        fs::write(&unfinished, bytes).map_err(Fault::io("write", &unfinished))?;
+        sync_path(&unfinished)?;
+        fs::rename(&unfinished, &path).map_err(Fault::io("rename", &unfinished))?;
+        sync_path(&reader.path())?;
+
+        let mut state = reader.state.write();
+        state.segments.retain(|other| other.base != base);
+        let place = state.segments.partition_point(|other| other.base < base);
+        state.segments.insert(place, segment);
+        state.truncations = state.truncations.wrapping_add(1);
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! Older aborted transactions. They are written to the store once, and deleted with the segment of their
+//! marker.
+
+use std::ops::{ControlFlow, Range};
+
+use ottla_storage_core::AbortedTransaction;
+use ottla_types::Offset;
+
+use crate::{
+    error::Fault,
+    log::{Log, reader::LogReader},
+    names,
+    store::{Family, codec::Reader},
+};
+
+impl Log {
+    /// Stores the next aborted transactions, ordered by their markers. Producer snapshots then need not
+    /// contain them. Ignores those that are stored already.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk is full or the store fails.
+    pub fn store_aborted(&mut self, aborted: &[AbortedTransaction]) -> Result<(), Fault> {
+        let reader = &self.reader;
+        let end = self.reader.aborted_end();
+        let new = &aborted[aborted.partition_point(|known| known.last_offset < end)..];
+        let Some(last) = new.last() else { return Ok(()) };
+        let key = |offset| names::aborted_key(self.partition(), offset);
+        let mut changes = reader.shared.store.changes();
+        // Entries behind the end describe batches that a truncation or a power cut has removed.
+        if reader.shared.store.last(Family::Index, &key(end), &key(Offset::MAX))?.is_some() {
+            changes.delete_range(Family::Index, &key(end), &key(Offset::MAX));
+        }
+        for one in new {
+            let value = [one.producer_id, one.first_offset, one.last_stable_offset].map(i64::to_le_bytes);
+            changes.put(Family::Index, &key(one.last_offset), value.as_flattened());
+        }
+        crate::check_room(&reader.shared.path, changes.size_in_bytes() as u64)?;
+        changes.commit()?;
+        reader.state.write().aborted_end = last.last_offset + 1;
+        reader.mark_dirty();
+        Ok(())
+    }
+
+    /// Deletes stored aborted transactions by their first offsets, which must be sorted.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn forget_aborted(&mut self, first_offsets: &[Offset]) -> Result<(), Fault> {
+        let Some((first, last)) = first_offsets.first().zip(first_offsets.last()) else { return Ok(()) };
+        let mut changes = self.reader.shared.store.changes();
+        for one in self.reader.aborted(*first..last + 1, self.reader.aborted_end())? {
+            if first_offsets.binary_search(&one.first_offset).is_ok() {
+                changes.delete(Family::Index, &names::aborted_key(self.partition(), one.last_offset));
+            }
+        }
+        if changes.is_empty() { Ok(()) } else { changes.commit() }
+    }
+}
+
+impl LogReader {
+    /// Returns the offset before which the store has all markers of aborted transactions.
+    #[must_use]
+    pub fn aborted_end(&self) -> Offset {
+        self.state.read().aborted_end
+    }
+
+    /// Returns the stored aborted transactions with records in `offsets`, ordered by their markers. `end` is
+    /// a result of [`aborted_end`](Self::aborted_end). Later markers are left out.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn aborted(&self, offsets: Range<Offset>, end: Offset) -> Result<Vec<AbortedTransaction>, Fault> {
+        let mut found = Vec::new();
+        if offsets.start >= end {
+            return Ok(found);
+        }
+        let [from, to] = [offsets.start, end].map(|offset| names::aborted_key(self.partition(), offset));
+        self.shared.store.scan(Family::Index, &from, &to, |key, value| {
+            let Some(one) = decode(key, value) else { return ControlFlow::Continue(()) };
+            found.extend((one.first_offset < offsets.end).then_some(one));
+            if one.last_stable_offset < offsets.end {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        Ok(found)
+    }
+}
+
+fn decode(key: &[u8], value: &[u8]) -> Option<AbortedTransaction> {
+    let last_offset = Offset::from_be_bytes(*key.last_chunk()?);
+    let mut value = Reader(value);
+    let producer_id = value.i64()?;
+    let first_offset = value.i64()?;
+    let last_stable_offset = value.i64()?;
+    Some(AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset })
+}

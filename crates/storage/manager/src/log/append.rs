@@ -1,0 +1,275 @@
+//! Appends batches: rolls the segment, writes the batches, and makes them visible to readers.
+
+use std::sync::Arc;
+
+use ottla_records::Stamped;
+use ottla_types::Offset;
+use rustix::io::Errno;
+
+use crate::{
+    cache::pin::Pin,
+    disk::gradual_delete::remove_if_there,
+    error::Fault,
+    log::{
+        Log,
+        state::{NONE, Segment},
+    },
+    segment::{file_cache::SealedIndex, index, write::write_batches},
+};
+
+/// Result of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    /// Base offset of the first batch.
+    pub base_offset: Offset,
+    /// Offset of the last record.
+    pub last_offset: Offset,
+    /// Position of the first batch in its segment file.
+    pub position: u64,
+    /// Bytes written.
+    pub bytes: usize,
+    /// True if the append began a new segment.
+    pub rolled: bool,
+}
+
+impl Log {
+    /// Writes batches at the log end, with one vectored write per segment. When the call returns, the kernel
+    /// has the batches, and readers see them. Offsets must ascend from the log end on. Gaps are allowed,
+    /// because followers of compacted logs need them. `batches` must not be empty.
+    ///
+    /// # Errors
+    /// [`Fault`] if the offsets do not ascend, or if the disk is full or fails. If the write to the first
+    /// segment fails, the log contains none of `batches`.
+    pub fn append(&mut self, batches: &[Stamped]) -> Result<Appended, Fault> {
+        self.append_all(batches, None)
+    }
+
+    /// Same as [`Log::append`] for batches that are slices of a buffer. `pin` represents the buffer.
+    ///
+    /// # Errors
+    /// Same as [`Log::append`].
+    pub fn append_pinned(&mut self, batches: &[Stamped], pin: &Pin) -> Result<Appended, Fault> {
+        self.append_all(batches, Some(pin))
+    }
+
+    fn append_all(&mut self, batches: &[Stamped], pin: Option<&Pin>) -> Result<Appended, Fault> {
+        assert!(!batches.is_empty(), "an append needs a batch");
+        self.check_order(batches)?;
+        let mut left = batches;
+        let mut all: Option<Appended> = None;
+        while !left.is_empty() {
+            let rolled = self.roll_if_due(&left[0])?;
+            let (now, later) = left.split_at(self.fitting(left));
+            let (position, bytes) = self.append_group(now, pin)?;
+            let last_offset = now.last().map_or(NONE, |batch| batch.header.last_offset());
+            all = Some(match all {
+                None => {
+                    Appended { base_offset: now[0].header.base_offset, last_offset, position, bytes, rolled }
+                }
+                Some(a) => Appended { last_offset, bytes: a.bytes + bytes, rolled: a.rolled | rolled, ..a },
+            });
+            left = later;
+        }
+        Ok(all.expect("there was a batch"))
+    }
+
+    fn check_order(&self, batches: &[Stamped]) -> Result<(), Fault> {
+        let state = self.reader.state.read();
+        if state.broken {
+            return Err(Fault::Broken { path: self.reader.path() });
+        }
+        let mut log_end = state.log_end;
+        for batch in batches {
+            let given = batch.header.base_offset;
+            if given < log_end || batch.header.last_offset_delta < 0 {
+                return Err(Fault::OutOfOrder { path: self.reader.path(), given, log_end });
+            }
+            log_end = batch.header.next_offset();
+        }
+        Ok(())
+    }
+
+    /// Returns how many of `batches` fit into the active segment. It is at least one.
+    fn fitting(&self, batches: &[Stamped]) -> usize {
+        if batches.len() == 1 {
+            return 1;
+        }
+        let (base, mut size) = {
+            let state = self.reader.state.read();
+            (state.active().base, state.active().size)
+        };
+        let fits = batches.iter().take_while(|batch| {
+            size += batch.size_in_bytes() as u64;
+            size <= u64::from(self.config.segment_bytes) && holds(base, batch)
+        });
+        fits.count().max(1)
+    }
+
+    /// Begins a new segment if the active one is full, too old, or cannot hold `batch`.
+    fn roll_if_due(&mut self, batch: &Stamped) -> Result<bool, Fault> {
+        if self.reader.state.read().active().size == 0 {
+            self.move_empty_segment(batch)?;
+            return Ok(false);
+        }
+        let config = &self.config;
+        let state = self.reader.state.read();
+        let active = state.active();
+        let waited = if active.first_timestamp == NONE {
+            self.reader.shared.clock.wall().0.saturating_sub(active.created)
+        } else {
+            batch.header.max_timestamp.saturating_sub(active.first_timestamp)
+        };
+        let kafka_entries = active.size / u64::from(config.index_interval_bytes.max(1));
+        let due = active.size + batch.size_in_bytes() as u64 > u64::from(config.segment_bytes)
+            || waited > config.segment_ms.saturating_sub(config.segment_jitter_ms)
+            || kafka_entries > u64::from(config.segment_index_bytes / 12)
+            || !holds(active.base, batch);
+        // The next segment begins at the log end, unless the gap up to `batch` is too large for a segment.
+        let base = if holds(state.log_end, batch) { state.log_end } else { batch.header.base_offset };
+        drop(state);
+        if due {
+            self.seal_active(base)?;
+        }
+        Ok(due)
+    }
+
+    /// Gives the empty active segment another base offset if it cannot hold `batch`.
+    fn move_empty_segment(&self, batch: &Stamped) -> Result<(), Fault> {
+        let (handle, created) = {
+            let state = self.reader.state.read();
+            (Arc::clone(&state.active().handle), state.active().created)
+        };
+        let first = batch.header.base_offset;
+        if holds(handle.base, batch) {
+            return Ok(());
+        }
+        handle.close();
+        if handle.base > first {
+            // The segment was created for a later batch whose write failed. Remove its file, or the next
+            // start loads it as a later segment.
+            remove_if_there(&self.reader.segment_path(handle.base))?;
+        }
+        let mut state = self.reader.state.write();
+        // A start would take a gap before the segment for lost records.
+        let base = if holds(state.log_end, batch) { state.log_end } else { first };
+        *state.segments.last_mut().expect("a log has a segment") = Segment::new(base, created);
+        Ok(())
+    }
+
+    /// Frees the disk space that `preallocate` reserved for the segment that was just sealed.
+    fn release_reserve(&self) -> Result<(), Fault> {
+        if !self.config.preallocate {
+            return Ok(());
+        }
+        // Without this lock, compaction could replace the segment by a shorter one meanwhile.
+        let _sync = self.reader.syncing.lock();
+        let sealed = self.reader.views().iter().rev().nth(1).cloned();
+        let Some(sealed) = sealed else { return Ok(()) };
+        let file = self.reader.open_segment(&sealed.handle)?;
+        // Truncating the file to its current size frees the reserved space behind its end.
+        file.set_len(sealed.size).map_err(|e| self.broken("truncate", e))?;
+        self.reader.correct_file_time(sealed.handle.base);
+        Ok(())
+    }
+
+    /// Seals the active segment and begins a new one at `base`. The index stays in memory until the next
+    /// checkpoint writes it to the store.
+    pub(crate) fn seal_active(&mut self, base: Offset) -> Result<(), Fault> {
+        let now = self.reader.shared.clock.wall().0;
+        {
+            let mut state = self.reader.state.write();
+            let mut index = std::mem::take(&mut state.index);
+            index.shrink();
+            *state.active().handle.index.lock() = SealedIndex::Held(Arc::new(index));
+            state.segments.push(Segment::new(base, now));
+            state.stored = None;
+        }
+        self.release_reserve()?;
+        self.reader.mark_dirty();
+        Ok(())
+    }
+
+    fn append_group(&mut self, batches: &[Stamped], pin: Option<&Pin>) -> Result<(u64, usize), Fault> {
+        let shared = &self.reader.shared;
+        let bytes: usize = batches.iter().map(Stamped::size_in_bytes).sum();
+        let (handle, position) = {
+            let state = self.reader.state.read();
+            (Arc::clone(&state.active().handle), state.active().size)
+        };
+        // If the file was removed, the verification finds its earlier batches missing.
+        let file = shared.files.get(&handle, true, || self.reader.segment_path(handle.base))?;
+        if position == 0 {
+            self.begin_file(&file)?;
+        }
+        let began = shared.clock.monotonic();
+        // Reads need not verify the bytes from `position` on.
+        drop(self.reader.recent(&handle, position, began));
+        if let Err(source) = write_batches(&file, position, batches) {
+            // Remove the partial write. A later and shorter append would otherwise leave bytes of it behind
+            // the log end.
+            if file.set_len(position).is_err() {
+                self.reader.state.write().broken = true;
+            }
+            return Err(Fault::io("append to", self.reader.segment_path(handle.base))(source));
+        }
+        shared.background.appended(shared.clock.monotonic().saturating_sub(began));
+        shared.write_behind.appended(&handle, bytes);
+        if batches[0].header.max_timestamp == NONE {
+            self.reader.correct_file_time(handle.base);
+        }
+        self.publish(batches, bytes, pin);
+        Ok((position, bytes))
+    }
+
+    /// Prepares the file of a new segment. Empties the file if a crash left one with the same name.
+    fn begin_file(&self, file: &std::fs::File) -> Result<(), Fault> {
+        let path = || self.reader.path();
+        file.set_len(0).map_err(|e| Fault::io("empty a segment of", path())(e))?;
+        if self.config.preallocate {
+            let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
+            match rustix::fs::fallocate(file, flags, 0, u64::from(self.config.segment_bytes)) {
+                // The reservation is optional: appends still work while there is space.
+                Err(Errno::NOSPC) => {}
+                reserved => reserved.map_err(|e| Fault::os("reserve space for a segment of", path())(e))?,
+            }
+        }
+        self.reader.state.write().names_unsynced = true;
+        Ok(())
+    }
+
+    /// Makes written batches visible to readers.
+    fn publish(&self, batches: &[Stamped], bytes: usize, pin: Option<&Pin>) {
+        let shared = &self.reader.shared;
+        let kept = shared.tail.prepare(batches, bytes, pin);
+        let mut own_bytes = None;
+        let log_end = {
+            let mut state = self.reader.state.write();
+            for batch in batches {
+                let noted = state.note(&batch.header, self.config.index_interval_bytes);
+                assert!(noted, "the segment was not rolled before a batch that it cannot hold");
+            }
+            match kept {
+                Some(kept) => {
+                    own_bytes = Some(kept.own_bytes());
+                    state.tail.extend(kept.batches);
+                }
+                None => state.tail.clear(),
+            }
+            state.log_end
+        };
+        if let Some(own_bytes) = own_bytes {
+            // Evict without this log's lock, because evicting locks other logs.
+            shared.tail.added(&self.reader, log_end, own_bytes);
+            while let Some((log, up_to)) = shared.tail.evict() {
+                log.evict_tail(up_to);
+            }
+        }
+        self.reader.mark_dirty();
+    }
+}
+
+/// True if a segment that begins at `base` can hold the offsets of `batch`.
+fn holds(base: Offset, batch: &Stamped) -> bool {
+    let header = &batch.header;
+    header.base_offset >= base && index::relative(base, header.last_offset()).is_some()
+}

@@ -1,0 +1,433 @@
+//! Checkpoints: the state of a log in the store, and how it is written.
+//!
+//! A checkpoint describes all written batches, also unsynced ones. But a start trusts it only up to its
+//! recovery point. A power cut or a failed sync may have lost later batches, and other batches may have
+//! replaced them.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+
+use crate::{
+    disk::text,
+    error::Fault,
+    log::{
+        log_start::LogStart,
+        reader::LogReader,
+        state::{Segment, State, Stored},
+    },
+    names,
+    segment::{
+        file_cache::{Handle, SealedIndex},
+        index::{CHUNK, End, Index},
+        leftovers,
+    },
+    store::{
+        Changes, Family, Store,
+        codec::{Reader, put_count},
+    },
+};
+
+/// Version of the encoding.
+const VERSION: u8 = 3;
+/// Unused bytes after the version.
+const RESERVED: [u8; 3] = [0; 3];
+/// Stored size of a sealed segment that compaction was about to replace. A start must verify its file.
+pub(crate) const UNVERIFIED: u64 = 0;
+
+/// State of a log at its last checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Checkpoint {
+    pub(crate) topic_id: TopicId,
+    pub(crate) log_start: Offset,
+    pub(crate) log_end: Offset,
+    pub(crate) recovery_point: Offset,
+    /// True if the removal of files may not have been synced.
+    pub(crate) names_unsynced: bool,
+    /// Offsets of the two producer snapshots.
+    pub(crate) latest_snapshot: Option<Offset>,
+    pub(crate) synced_snapshot: Option<Offset>,
+    /// True if no batch of a producer with an id came after the latest snapshot.
+    pub(crate) quiet: bool,
+    /// Number of entries of the active segment's index, which is stored in chunks.
+    pub(crate) index_entries: usize,
+    pub(crate) index_interval: u32,
+    pub(crate) index_end: End,
+    /// See [`LogReader::aborted_end`].
+    pub(crate) aborted_end: Offset,
+    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Segments in ascending order. The last one is active.
+    pub(crate) segments: Vec<SegmentRecord>,
+}
+
+/// State of a segment at the last checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentRecord {
+    pub(crate) base: Offset,
+    pub(crate) size: u64,
+    pub(crate) max_timestamp: i64,
+    pub(crate) first_timestamp: i64,
+    pub(crate) created: i64,
+}
+
+impl Checkpoint {
+    fn of(state: &State, topic_id: TopicId) -> Self {
+        let segments = state.segments.iter().map(|s| SegmentRecord {
+            base: s.base,
+            size: s.size,
+            max_timestamp: s.max_timestamp,
+            first_timestamp: s.first_timestamp,
+            created: s.created,
+        });
+        let snapshots = &state.snapshots;
+        Self {
+            topic_id,
+            log_start: state.log_start,
+            log_end: state.log_end,
+            recovery_point: state.recovery_point,
+            names_unsynced: state.names_unsynced,
+            latest_snapshot: snapshots.latest.as_ref().map(|(offset, _)| *offset),
+            synced_snapshot: snapshots.synced.as_ref().map(|(offset, _)| *offset),
+            quiet: snapshots.quiet,
+            index_entries: state.index.len(),
+            index_interval: state.index.interval(),
+            index_end: state.index.end(),
+            aborted_end: state.aborted_end,
+            epochs: state.epochs.clone(),
+            segments: segments.collect(),
+        }
+    }
+
+    /// Returns the first offset from the segment at `place` on that must be in a file. Skips segments that
+    /// are empty, or that compaction was about to merge into an earlier one.
+    pub(crate) fn next_needed(&self, place: usize) -> Offset {
+        let needed = self.segments.iter().skip(place).find(|segment| segment.size != UNVERIFIED);
+        needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
+    }
+
+    /// Drops all facts about producers and transactions, so that they are read from the batches.
+    pub(crate) fn forget_producers(&mut self) {
+        self.latest_snapshot = None;
+        self.synced_snapshot = None;
+        self.aborted_end = 0;
+    }
+
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(144 + self.epochs.len() * 12 + self.segments.len() * 40);
+        out.push(VERSION);
+        out.extend_from_slice(&RESERVED);
+        out.push(u8::from(self.names_unsynced));
+        out.push(u8::from(self.quiet));
+        out.extend_from_slice(self.topic_id.0.as_bytes());
+        let snapshots = [self.latest_snapshot, self.synced_snapshot].map(|offset| offset.unwrap_or(-1));
+        for number in [self.log_start, self.log_end, self.recovery_point, snapshots[0], snapshots[1]] {
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        put_count(&mut out, self.index_entries);
+        out.extend_from_slice(&self.index_interval.to_le_bytes());
+        put_count(&mut out, self.epochs.len());
+        for (epoch, start) in &self.epochs {
+            out.extend_from_slice(&epoch.to_le_bytes());
+            out.extend_from_slice(&start.to_le_bytes());
+        }
+        put_count(&mut out, self.segments.len());
+        for s in &self.segments {
+            out.extend_from_slice(&s.base.to_le_bytes());
+            out.extend_from_slice(&s.size.to_le_bytes());
+            for number in [s.max_timestamp, s.first_timestamp, s.created] {
+                out.extend_from_slice(&number.to_le_bytes());
+            }
+        }
+        self.index_end.put(&mut out);
+        out.extend_from_slice(&self.aborted_end.to_le_bytes());
+        out
+    }
+
+    /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are damaged.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
+        let names_unsynced = reader.u8()? == 1;
+        let quiet = reader.u8()? == 1;
+        let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
+        let log_start = reader.i64()?;
+        let log_end = reader.i64()?;
+        let recovery_point = reader.i64()?;
+        let known = |offset: Offset| (offset >= 0).then_some(offset);
+        let latest_snapshot = known(reader.i64()?);
+        let synced_snapshot = known(reader.i64()?);
+        let index_entries = usize::try_from(reader.u32()?).ok()?;
+        let index_interval = reader.u32()?;
+        let epochs =
+            (0..reader.count(12)?).map(|_| Some((reader.i32()?, reader.i64()?))).collect::<Option<_>>()?;
+        let segment = |reader: &mut Reader<'_>| {
+            Some(SegmentRecord {
+                base: reader.i64()?,
+                size: reader.u64()?,
+                max_timestamp: reader.i64()?,
+                first_timestamp: reader.i64()?,
+                created: reader.i64()?,
+            })
+        };
+        let segments: Vec<_> = (0..reader.count(40)?).map(|_| segment(&mut reader)).collect::<Option<_>>()?;
+        let index_end = End::read(&mut reader)?;
+        let aborted_end = reader.i64()?;
+        (!segments.is_empty() && reader.0.is_empty()).then_some(())?;
+        Some(Self {
+            topic_id,
+            log_start,
+            log_end,
+            recovery_point,
+            names_unsynced,
+            latest_snapshot,
+            synced_snapshot,
+            quiet,
+            index_entries,
+            index_interval,
+            index_end,
+            aborted_end,
+            epochs,
+            segments,
+        })
+    }
+}
+
+/// Updates for a log's state after its checkpoint was committed.
+pub(crate) struct Written {
+    stored: Stored,
+    snapshots: u32,
+    sealed: Vec<(Arc<Handle>, Arc<Index>)>,
+    checkpoint: Checkpoint,
+}
+
+/// Adds the state of a log to `changes`. The caller holds the dir's checkpoint lock until it has committed
+/// the changes and called [`written`].
+pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<'_>) -> Written {
+    let partition = reader.partition();
+    let mut checkpoint = Checkpoint::of(state, reader.topic_id());
+    let snapshots = &state.snapshots;
+    let fits = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
+    if !fits {
+        // The next start reads the producers from the log.
+        checkpoint.latest_snapshot = None;
+        checkpoint.synced_snapshot = None;
+    }
+    changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
+    describe_index(reader, state, changes);
+    if fits && snapshots.version != snapshots.stored_version {
+        for (slot, snapshot) in [(0, &snapshots.latest), (1, &snapshots.synced)] {
+            let key = names::snapshot_key(partition, slot);
+            match snapshot {
+                Some((_, bytes)) => changes.put(Family::Index, &key, bytes),
+                None => changes.delete(Family::Index, &key),
+            }
+        }
+    }
+    let mut sealed = Vec::new();
+    let (_, all_but_active) = state.segments.split_last().expect("a log has a segment");
+    for Segment { handle, .. } in all_but_active {
+        if let SealedIndex::Held(index) = &*handle.index.lock() {
+            changes.put(Family::Index, &names::sealed_key(partition, handle.base), &index.to_bytes());
+            sealed.push((Arc::clone(handle), Arc::clone(index)));
+        }
+    }
+    let active = state.active();
+    let stored =
+        Stored { base: active.base, entries: state.index.len(), generation: state.index.generation() };
+    let snapshots = if fits { snapshots.version } else { snapshots.stored_version };
+    Written { stored, snapshots, sealed, checkpoint }
+}
+
+/// Adds the chunks of the active segment's index that changed since the last checkpoint.
+fn describe_index(reader: &LogReader, state: &State, changes: &mut Changes<'_>) {
+    let partition = reader.partition();
+    let base = state.active().base;
+    let usable =
+        state.stored.filter(|stored| stored.base == base && stored.generation == state.index.generation());
+    let from = match usable {
+        Some(stored) => {
+            if stored.entries == state.index.len() {
+                return;
+            }
+            stored.entries / CHUNK
+        }
+        None => {
+            let (from, to) = names::all_of(b'a', partition);
+            changes.delete_range(Family::Index, &from, &to);
+            if state.segments.len() == 1 {
+                let (from, to) = names::all_of(b's', partition);
+                changes.delete_range(Family::Index, &from, &to);
+            }
+            0
+        }
+    };
+    for chunk in from..state.index.len().div_ceil(CHUNK) {
+        let number = u32::try_from(chunk).expect("an index has few chunks");
+        changes.put(
+            Family::Index,
+            &names::chunk_key(partition, base, number),
+            &state.index.chunk_bytes(chunk),
+        );
+    }
+}
+
+/// Notes in the log's state that the changes of [`describe`] are in the store.
+pub(crate) fn written(reader: &LogReader, written: Written) {
+    {
+        let mut state = reader.state.write();
+        state.stored = Some(written.stored);
+        state.snapshots.stored_version = written.snapshots;
+    }
+    for (handle, index) in written.sealed {
+        reader.shared.keep_index(&index);
+        *handle.index.lock() = SealedIndex::Stored(Arc::downgrade(&index));
+    }
+}
+
+/// Writes one log's checkpoint now. The caller holds the dir's checkpoint lock. If `log_start` is true, also
+/// writes the log start offset.
+///
+/// The store contains the epochs, too. So a failure to write `leader-epoch-checkpoint` only marks the log as
+/// dirty, and the next checkpoint writes the file.
+pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) -> Result<(), Fault> {
+    store_one(reader, log_start, synced).inspect_err(|_| reader.mark_dirty())?;
+    if write_epochs(reader).is_err() {
+        reader.mark_dirty();
+    }
+    Ok(())
+}
+
+/// Writes the store's part of [`write_one`].
+pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Result<(), Fault> {
+    let mut changes = reader.shared.store.changes();
+    let done = {
+        let state = reader.state.read();
+        if log_start {
+            let at_start = if state.remote_start.is_some() { state.snapshots.latest.as_ref() } else { None };
+            let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
+            LogStart::of(&state, producers).put(reader, &mut changes);
+        }
+        describe(reader, &state, &mut changes)
+    };
+    if synced {
+        changes.commit_synced()?
+    } else {
+        changes.commit()?
+    }
+    written(reader, done);
+    Ok(())
+}
+
+/// Writes and syncs one log's checkpoint before a compaction replaces the segments in `range`. If the process
+/// dies during the replacement, the next start verifies only the segments in `range`, old or new. The caller
+/// holds the dir's checkpoint lock.
+pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>) -> Result<(), Fault> {
+    let partition = reader.partition();
+    let mut changes = reader.shared.store.changes();
+    let done = {
+        let state = reader.state.read();
+        let done = describe(reader, &state, &mut changes);
+        let mut checkpoint = done.checkpoint.clone();
+        for replaced in checkpoint.segments.iter_mut().filter(|segment| range.contains(&segment.base)) {
+            replaced.size = UNVERIFIED;
+            changes.delete(Family::Index, &names::sealed_key(partition, replaced.base));
+        }
+        changes.put(Family::Index, &names::checkpoint_key(partition), &checkpoint.to_bytes());
+        done
+    };
+    changes.commit_synced()?;
+    written(reader, done);
+    write_epochs(reader)
+}
+
+/// Updates `leader-epoch-checkpoint`. Recovery finds local epochs in the batches, so the file is synced only
+/// for remote records. Without the store, nothing else shows that there are any.
+pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
+    // A truncation and a checkpoint may both write the file. The older text must not replace the newer one.
+    let _one_at_a_time = reader.writing_epochs.lock();
+    let (epochs, has_remote) = {
+        let mut state = reader.state.write();
+        if !state.epochs_changed {
+            return Ok(());
+        }
+        state.epochs_changed = false;
+        (state.epochs.clone(), state.remote_start.is_some())
+    };
+    let path = reader.path().join(names::EPOCHS);
+    let text = text::epochs_text(&epochs);
+    let replaced = reader.shared.files.with_room(|| text::replace(&path, text.as_bytes(), has_remote));
+    // The next checkpoint tries again.
+    replaced.inspect_err(|_| reader.state.write().epochs_changed = true)
+}
+
+/// Writes an empty producer snapshot in Kafka's format, for the log start. With it, Kafka rebuilds its
+/// producers from the whole log. Without any snapshot, Kafka would assume that a cleanly closed log has no
+/// producers.
+pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), Fault> {
+    if reader.state.read().remote_start.is_some() {
+        let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
+        return if is_there { Ok(()) } else { reader.leave_remote_snapshot() };
+    }
+    let (start, none_ever) = {
+        let state = reader.state.read();
+        let none =
+            state.snapshots.quiet && state.snapshots.latest.as_ref().is_some_and(|(_, blob)| blob.is_empty());
+        (state.log_start, none || state.log_end == state.log_start)
+    };
+    if none_ever || leftovers::has_snapshot(&reader.path())? {
+        return Ok(());
+    }
+    LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)
+}
+
+/// Reads one of our producer snapshots from the store.
+pub(crate) fn read_snapshot(
+    store: &Store,
+    partition: &TopicPartition,
+    slot: u8,
+) -> Result<Option<Bytes>, Fault> {
+    Ok(store.get(Family::Index, &names::snapshot_key(partition, slot))?.map(Bytes::from))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_its_encoding_and_rejects_cut_bytes() {
+        let checkpoint = example();
+        let bytes = checkpoint.to_bytes();
+        assert_eq!(Checkpoint::from_bytes(&bytes), Some(checkpoint));
+        for len in 0..bytes.len() {
+            assert_eq!(Checkpoint::from_bytes(&bytes[..len]), None);
+        }
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] = 0xff;
+            let _ = Checkpoint::from_bytes(&damaged);
+        }
+    }
+
+    fn example() -> Checkpoint {
+        Checkpoint {
+            topic_id: TopicId::METADATA,
+            log_start: 3,
+            log_end: 90,
+            recovery_point: 80,
+            names_unsynced: true,
+            latest_snapshot: Some(85),
+            synced_snapshot: None,
+            quiet: true,
+            index_entries: 7,
+            index_interval: 4096,
+            index_end: End { relative: 30, position: 15, digest: 5, has_gaps: true },
+            aborted_end: 70,
+            epochs: vec![(0, 3), (4, 50)],
+            segments: vec![
+                SegmentRecord { base: 0, size: 5, max_timestamp: 9, first_timestamp: 8, created: 7 },
+                SegmentRecord { base: 60, size: 15, max_timestamp: -1, first_timestamp: -1, created: 7 },
+            ],
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Deletes old segments at the head of a log.
+
+use std::{fs, path::PathBuf, sync::Arc, time::UNIX_EPOCH};
+
+use ottla_types::{Millis, Offset, millis};
+
+use crate::{
+    disk::gradual_delete::{deleted, remove_if_there, rename_if_there},
+    error::Fault,
+    log::{Log, checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
+    names,
+    segment::leftovers::kafka_files,
+    store::Family,
+};
+
+/// Segments that [`Log::delete_below_start`] deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeadDeletion {
+    /// Number of segments.
+    pub segments: usize,
+    /// Their total size in bytes.
+    pub bytes: u64,
+}
+
+/// Segments that [`LogReader::detach_below_start`] has removed from a log. Their files end in `.deleted`. If
+/// [`remove_files`](Self::remove_files) is never called, the next start removes them.
+#[derive(Debug, Default)]
+pub struct DetachedHead {
+    /// Number and size of the segments.
+    pub deletion: HeadDeletion,
+    segments: Vec<OldSegment>,
+    /// Kafka's index files and producer snapshots.
+    others: Vec<PathBuf>,
+}
+
+impl DetachedHead {
+    /// Removes the files, which frees their disk space: in small steps as long as `gently` returns true,
+    /// otherwise at once. That is sooner done, but other syncs of the disk wait meanwhile. Ignores missing
+    /// files, because the log may have been deleted or moved since.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn remove_files(&self, gently: &dyn Fn() -> bool) -> Result<(), Fault> {
+        self.segments.iter().try_for_each(|segment| segment.remove(gently))?;
+        self.others.iter().try_for_each(|path| remove_if_there(path))
+    }
+
+    /// Divides the files into one part per segment, so that the caller can do other work between the
+    /// removals. The first part also has Kafka's small files. The parts have no [`deletion`](Self::deletion)
+    /// numbers.
+    pub fn by_segment(self) -> impl Iterator<Item = Self> {
+        let mut others = self.others;
+        self.segments.into_iter().map(move |segment| Self {
+            segments: vec![segment],
+            others: std::mem::take(&mut others),
+            ..Self::default()
+        })
+    }
+}
+
+impl Log {
+    /// Deletes the segments that lie completely below the log start, and their files. The active segment
+    /// always stays, as in Kafka. Readers that use a deleted segment can finish.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails.
+    pub fn delete_below_start(&mut self) -> Result<HeadDeletion, Fault> {
+        let mut head = DetachedHead::default();
+        let detached = self.reader.detach_below_start(&mut head);
+        head.remove_files(&|| false).and(detached)?;
+        Ok(head.deletion)
+    }
+
+    /// Begins a new segment at the log end, so that all earlier segments can be deleted. Does nothing if the
+    /// active segment is empty.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn roll(&mut self) -> Result<(), Fault> {
+        if self.reader.state.read().active().size == 0 {
+            return Ok(());
+        }
+        self.seal_active(self.log_end())?;
+        // An empty file shows where the log begins, also to a Kafka broker that takes the directory over.
+        let handle = Arc::clone(&self.reader.state.read().active().handle);
+        self.reader.shared.files.get(&handle, true, || self.reader.segment_path(handle.base)).map(drop)
+    }
+}
+
+impl LogReader {
+    /// Returns the time of the last write to the segment that begins at `base`. Kafka uses this time for
+    /// records without timestamps. `None` if the file cannot be read.
+    ///
+    /// If a clock that was behind has dated the file, the file gets the corrected time. A restart would
+    /// otherwise forget the correction (ADR 0049).
+    #[must_use]
+    pub fn last_write(&self, base: Offset) -> Option<Millis> {
+        let path = self.segment_path(base);
+        let modified = fs::metadata(&path).and_then(|found| found.modified()).ok()?;
+        let modified = Millis::from(modified.duration_since(UNIX_EPOCH).ok()?);
+        let written = self.shared.clock.file_time(modified);
+        if written != modified {
+            // After a failure, the next check of retention tries again.
+            let _ = fs::File::open(&path).and_then(|file| file.set_modified(UNIX_EPOCH + millis(written.0)));
+        }
+        Some(written)
+    }
+
+    /// Corrects the time of a segment's file after a write, if the machine's clock is behind.
+    pub(crate) fn correct_file_time(&self, base: Offset) {
+        let clock = &self.shared.clock;
+        if clock.wall() > clock.uncorrected() {
+            let _ = self.last_write(base);
+        }
+    }
+
+    /// Removes the segments that lie completely below the log start from the log, and renames their files to
+    /// `.deleted`. Adds the segments to `head`, also if an error follows. The caller removes the files later.
+    /// The active segment always stays, as in Kafka; see [`Log::roll`].
+    ///
+    /// The log start is synced first. After a crash, the log therefore begins at the same offset, whichever
+    /// files are gone. The next start or the next call removes the rest.
+    ///
+    /// The call may wait long for syncs, and the log's owner can append meanwhile. Does nothing if the owner
+    /// truncates or removes the log meanwhile.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails.
+    pub fn detach_below_start(self: &Arc<Self>, head: &mut DetachedHead) -> Result<(), Fault> {
+        // The owner may move the log start again after the sync, so only this one is known to be on disk.
+        let (start, cuts) = {
+            let state = self.state.read();
+            (state.log_start, state.cuts)
+        };
+        self.shared.sync_store()?;
+        if self.state.read().segment_of(start) > 0 && !self.is_removed() {
+            self.leave_remote_snapshot()
+                .or_else(|fault| if self.is_removed() { Ok(()) } else { Err(fault) })?;
+        }
+        let checkpointing = self.shared.checkpointing.lock();
+        let _sync = self.syncing.lock();
+        if self.is_removed() || self.state.read().cuts != cuts {
+            return Ok(());
+        }
+        if self.state.read().remote_start.is_some() {
+            checkpoint::write_epochs(self).or_else(Fault::unless_temporary)?;
+        }
+        let Some(last) = self.drop_head(start, head)? else { return Ok(()) };
+        drop(checkpointing);
+        let dir = self.path();
+        for path in self.shared.files.with_room(|| kafka_files(&dir, last))? {
+            rename_if_there(&path)?;
+            head.others.push(deleted(&path));
+        }
+        Ok(())
+    }
+
+    /// Removes the segments below `start` from the log, and renames their files so that no later start loads
+    /// them. Returns the base offset of the last one. The caller holds the dir's checkpoint lock and the lock
+    /// `syncing`.
+    fn drop_head(self: &Arc<Self>, start: Offset, head: &mut DetachedHead) -> Result<Option<Offset>, Fault> {
+        let dropped: Vec<Segment> = {
+            let mut state = self.state.write();
+            let first = state.segment_of(start);
+            if first == 0 {
+                return Ok(None);
+            }
+            // Readers that were about to read one of these segments notice the change and read again.
+            state.truncations = state.truncations.wrapping_add(1);
+            state.names_unsynced = true;
+            state.recovery_point = state.recovery_point.max(state.segments[first].base);
+            let base = state.segments[first].base;
+            state.damage.retain(|damage| damage.segment >= base);
+            state.segments.drain(..first).collect()
+        };
+        head.deletion.segments += dropped.len();
+        head.deletion.bytes += dropped.iter().map(|segment| segment.size).sum::<u64>();
+        let old = |segment: &Segment| OldSegment::new(self, &segment.handle);
+        // Oldest first: after a crash, the remaining segments still form one contiguous run.
+        let renamed =
+            dropped.iter().try_for_each(|segment| rename_if_there(&self.segment_path(segment.base)));
+        head.segments.extend(dropped.iter().map(old));
+        renamed?;
+        let mut changes = self.shared.store.changes();
+        for segment in &dropped {
+            changes.delete(Family::Index, &names::sealed_key(self.partition(), segment.base));
+        }
+        let (aborted_end, first) = {
+            let state = self.state.read();
+            (state.aborted_end, state.segments[0].base)
+        };
+        if aborted_end > dropped[0].base {
+            let [from, to] = [0, first].map(|offset| names::aborted_key(self.partition(), offset));
+            changes.delete_range(Family::Index, &from, &to);
+        }
+        changes.commit()?;
+        checkpoint::write_one(self, false, false)?;
+        Ok(dropped.last().map(|segment| segment.base))
+    }
+}

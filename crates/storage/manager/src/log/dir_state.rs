@@ -1,0 +1,244 @@
+//! State that all logs of a dir share.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+    },
+};
+
+use ottla_metrics::Timings;
+use ottla_storage_core::recovery::Loss;
+use ottla_types::{Clock, METADATA_TOPIC, Offset, TopicId, TopicPartition};
+use parking_lot::Mutex;
+
+use crate::{
+    cache::{read_ahead::ReadAhead, tail::TailCache},
+    disk::{
+        background::Background, deleter::Deleter, meta_properties::MetaProperties, shared_sync::SharedSync,
+        space::check_room, sync_failure::Witness, text,
+    },
+    error::Fault,
+    names,
+    segment::{file_cache::Files, index::Index, write_behind::WriteBehind},
+    store::{Changes, Family, Store, clean_shutdown::Start},
+};
+
+/// Maximum number of sealed segments' indexes in memory, with up to 96 KiB each. Beyond it, the oldest is
+/// dropped.
+const SEALED_INDEXES: usize = 32;
+
+/// Maximum size in bytes of a producer snapshot that may use the reserve.
+const SMALL_SNAPSHOT: usize = 8 << 10;
+
+/// Losses in the store, by partition, with the id of the topic.
+pub(crate) type Losses = HashMap<TopicPartition, (TopicId, Loss)>;
+
+/// State that all logs of a dir share. `L` is an open log, of which this module needs to know nothing.
+pub(crate) struct DirState<L> {
+    pub(crate) path: PathBuf,
+    pub(crate) meta: MetaProperties,
+    pub(crate) store: Store,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) flushes: Arc<Timings>,
+    /// See [`DirOptions::verify_interval`](crate::DirOptions::verify_interval).
+    pub(crate) verify_interval: std::time::Duration,
+    pub(crate) files: Files,
+    pub(crate) tail: TailCache<L>,
+    pub(crate) read_ahead: Arc<ReadAhead>,
+    pub(crate) background: Background,
+    pub(crate) write_behind: WriteBehind,
+    /// True while reads of whole segments use `RWF_DONTCACHE`. Set to false if the kernel does not support
+    /// the flag.
+    pub(crate) reads_once: AtomicBool,
+    /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the
+    /// flag.
+    pub(crate) direct: AtomicBool,
+    /// Logs that changed since their last checkpoint.
+    pub(crate) dirty: Mutex<Vec<Weak<L>>>,
+    /// Held while a checkpoint is collected and committed, and by operations that would invalidate it.
+    pub(crate) checkpointing: Mutex<()>,
+    pub(crate) cleaned_file: Mutex<CleanedFile>,
+    pub(crate) start: Start,
+    /// Losses that earlier runs have stored.
+    pub(crate) losses: Losses,
+    /// Offsets from Kafka's text files, read when the dir was opened.
+    pub(crate) texts: Texts,
+    /// See [`DirOptions::recovery_threads`](crate::DirOptions::recovery_threads).
+    pub(crate) recovery_threads: AtomicUsize,
+    pub(crate) previous_broker_epoch: Option<i64>,
+    pub(crate) logs: Mutex<BTreeMap<TopicPartition, Registered<L>>>,
+    pub(crate) sealed: Mutex<VecDeque<Arc<Index>>>,
+    /// True if the store may have unsynced log starts, losses or deletions, from this process or from a
+    /// killed one.
+    pub(crate) unsynced: Mutex<bool>,
+    pub(crate) deleter: Deleter,
+    /// Counter that makes directory names unique.
+    pub(crate) names: AtomicU32,
+    /// Syncs the dir for new logs. Loaded logs count as new, because a killed process may not have synced it.
+    pub(crate) log_names: SharedSync,
+    /// Syncs the store for truncations. RocksDB would run their syncs one after the other.
+    pub(crate) stored_cuts: SharedSync,
+    pub(crate) high_watermarks_file: HighWatermarksFile,
+    /// Holds the lock on the dir.
+    pub(crate) witness: Witness,
+}
+
+/// Offsets from Kafka's checkpoint files.
+#[derive(Debug, Default)]
+pub(crate) struct Texts {
+    pub(crate) recovery_points: HashMap<TopicPartition, Offset>,
+    pub(crate) log_starts: HashMap<TopicPartition, Offset>,
+    pub(crate) high_watermarks: HashMap<TopicPartition, Offset>,
+    pub(crate) cleaned: HashMap<TopicPartition, Offset>,
+}
+
+/// State of `cleaner-offset-checkpoint`. Locked while the file is written.
+#[derive(Debug, Default)]
+pub(crate) struct CleanedFile {
+    /// Partitions in the file.
+    pub(crate) names: HashSet<TopicPartition>,
+    /// True if the file is out of date.
+    pub(crate) outdated: bool,
+}
+
+/// State of `replication-offset-checkpoint`.
+#[derive(Debug, Default)]
+pub(crate) struct HighWatermarksFile {
+    /// Lets the truncations of many logs share one write.
+    pub(crate) writes: SharedSync,
+    /// Partitions whose offsets in the file may be too high, each with its number of changes.
+    pub(crate) too_high: Mutex<HashMap<TopicPartition, u64>>,
+}
+
+impl HighWatermarksFile {
+    /// Notes that a high watermark has fallen, or that its log is gone.
+    pub(crate) fn lowered(&self, partition: &TopicPartition) {
+        if &*partition.topic != METADATA_TOPIC {
+            *self.too_high.lock().entry(partition.clone()).or_default() += 1;
+            self.writes.changed();
+        }
+    }
+}
+
+/// A log of the dir, open or closed.
+pub(crate) struct Registered<L> {
+    pub(crate) reader: Weak<L>,
+    pub(crate) closed: Option<Line>,
+}
+
+/// One log's offsets for Kafka's checkpoint files.
+#[derive(Clone, Copy)]
+pub(crate) struct Line {
+    pub(crate) recovery_point: Offset,
+    /// `None` if the name of the first segment tells it.
+    pub(crate) log_start: Option<Offset>,
+    pub(crate) high_watermark: Offset,
+    pub(crate) cleaned: Offset,
+}
+
+impl<L> std::fmt::Debug for DirState<L> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DirState").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl<L> DirState<L> {
+    /// Returns a number that makes the name of a directory unique.
+    pub(crate) fn unique(&self, topic_id: TopicId) -> u128 {
+        let wall = u128::from(self.clock.wall().0.unsigned_abs());
+        let turn = u128::from(self.names.fetch_add(1, Ordering::Relaxed));
+        topic_id.0.as_u128() ^ (wall << 32) ^ turn
+    }
+
+    /// True if the partition has a log, open or closed.
+    pub(crate) fn is_known(&self, partition: &TopicPartition) -> bool {
+        self.logs.lock().contains_key(partition)
+    }
+
+    /// True if the partition has an open log.
+    pub(crate) fn is_open(&self, partition: &TopicPartition) -> bool {
+        self.logs.lock().get(partition).is_some_and(|known| known.reader.strong_count() > 0)
+    }
+
+    /// Deletes the store's entries of a partition that has no open log.
+    pub(crate) fn forget_closed(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        if self.is_open(partition) { Ok(()) } else { self.commit_to_sync(self.deletions_for(partition)) }
+    }
+
+    /// Deletes a log's checkpoint from the store because it is no longer valid.
+    pub(crate) fn forget_checkpoint(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        let mut changes = self.store.changes();
+        changes.delete(Family::Index, &names::checkpoint_key(partition));
+        self.commit_to_sync(changes)
+    }
+
+    /// Writes changes that [`sync_store`](Self::sync_store) will sync.
+    pub(crate) fn commit_to_sync(&self, changes: Changes<'_>) -> Result<(), Fault> {
+        changes.commit()?;
+        *self.unsynced.lock() = true;
+        Ok(())
+    }
+
+    /// Syncs all log starts and deletions in the store. Does nothing if they are synced.
+    pub(crate) fn sync_store(&self) -> Result<(), Fault> {
+        let mut unsynced = self.unsynced.lock();
+        if *unsynced {
+            self.store.sync()?;
+            *unsynced = false;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn deletions_for(&self, partition: &TopicPartition) -> Changes<'_> {
+        let mut changes = self.store.changes();
+        changes.delete(Family::Index, &names::checkpoint_key(partition));
+        changes.delete(Family::Index, &names::log_start_key(partition));
+        changes.delete(Family::Index, &names::loss_key(partition));
+        for slot in [0, 1] {
+            changes.delete(Family::Index, &names::snapshot_key(partition, slot));
+        }
+        for family in [b'a', b's', b'z'] {
+            let (from, to) = names::all_of(family, partition);
+            changes.delete_range(Family::Index, &from, &to);
+        }
+        changes
+    }
+
+    /// Keeps a sealed segment's index in memory for a while.
+    pub(crate) fn keep_index(&self, index: &Arc<Index>) {
+        let mut sealed = self.sealed.lock();
+        if sealed.len() >= SEALED_INDEXES {
+            sealed.pop_front();
+        }
+        sealed.push_back(Arc::clone(index));
+    }
+
+    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of
+    /// it.
+    pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
+        bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
+    }
+}
+
+pub(crate) fn read_texts(path: &Path) -> Result<Texts, Fault> {
+    let read = |name: &str| -> Result<HashMap<TopicPartition, Offset>, Fault> {
+        let Some(text) = text::read_optional(&path.join(name))? else { return Ok(HashMap::new()) };
+        if text.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let entries = text::parse_offsets(&text).unwrap_or_else(|| {
+            tracing::warn!(file = name, "ignoring a checkpoint file that cannot be parsed");
+            Vec::new()
+        });
+        Ok(entries.into_iter().collect())
+    };
+    Ok(Texts {
+        recovery_points: read(names::RECOVERY_POINTS)?,
+        log_starts: read(names::LOG_STARTS)?,
+        high_watermarks: read(names::HIGH_WATERMARKS)?,
+        cleaned: read(names::CLEANED)?,
+    })
+}

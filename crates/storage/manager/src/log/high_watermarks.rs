@@ -1,0 +1,79 @@
+//! Keeps the offsets in `replication-offset-checkpoint` within their logs.
+//!
+//! A log that has become shorter gets other records at the same offsets. With the old high watermark, the
+//! next start would take them for committed.
+
+use std::{collections::HashMap, sync::atomic::Ordering};
+
+use ottla_types::{Offset, TopicPartition};
+
+use crate::{
+    disk::{gradual_delete::remove_if_there, text},
+    error::Fault,
+    log::{
+        Log,
+        dir_state::{HighWatermarksFile, Line},
+        reader::SharedDir,
+    },
+    names,
+};
+
+impl SharedDir {
+    /// Writes the file.
+    pub(crate) fn write_high_watermarks(&self) -> Result<(), Fault> {
+        self.high_watermarks_file.writes.changed();
+        self.write_changed_high_watermarks()
+    }
+
+    /// Writes the file if this partition's offset may be too high.
+    pub(crate) fn correct_high_watermark(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        if !self.high_watermarks_file.too_high.lock().contains_key(partition) {
+            return Ok(());
+        }
+        self.write_or_remove_high_watermarks()
+    }
+
+    /// Writes the file if the start has found one of its logs shorter, or not at all.
+    pub(crate) fn correct_loaded_high_watermarks(&self) -> Result<(), Fault> {
+        let loaded: HashMap<_, _> = self.lines().into_iter().collect();
+        for (partition, stored) in &self.texts.high_watermarks {
+            if *stored > loaded.get(partition).map_or(0, |line| line.high_watermark) {
+                self.high_watermarks_file.lowered(partition);
+            }
+        }
+        self.write_or_remove_high_watermarks()
+    }
+
+    /// Makes sure that no offset in the file is too high. A full disk must not prevent that, because a
+    /// truncation may be needed to free space. The old file is then removed, which usually makes room for the
+    /// new one. A start without the file is safe, because it takes no record for committed.
+    fn write_or_remove_high_watermarks(&self) -> Result<(), Fault> {
+        match self.write_changed_high_watermarks() {
+            Err(fault) if fault.is_disk_full() => {
+                remove_if_there(&self.path.join(names::HIGH_WATERMARKS))?;
+                self.files.with_room(|| text::sync_path(&self.path))?;
+                self.write_high_watermarks().or_else(Fault::unless_temporary)
+            }
+            written => written,
+        }
+    }
+
+    fn write_changed_high_watermarks(&self) -> Result<(), Fault> {
+        let HighWatermarksFile { writes, too_high } = &self.high_watermarks_file;
+        writes.sync(|| {
+            let covered = too_high.lock().clone();
+            let column = |line: &Line| (line.high_watermark >= 0).then_some(line.high_watermark);
+            self.write_text(names::HIGH_WATERMARKS, &self.lines(), &column)?;
+            too_high.lock().retain(|partition, changes| covered.get(partition) != Some(changes));
+            Ok(())
+        })
+    }
+}
+
+impl Log {
+    /// Lowers the stored high watermark before the batches from `offset` on are removed or replaced.
+    pub(crate) fn lower_high_watermark(&self, offset: Offset) -> Result<(), Fault> {
+        self.set_high_watermark(self.reader.high_watermark.load(Ordering::Relaxed).min(offset));
+        self.reader.shared.correct_high_watermark(self.partition())
+    }
+}

@@ -1,0 +1,137 @@
+//! Moves the local or the remote start of a log.
+
+use bytes::Bytes;
+use ottla_storage_core::RemoteHead;
+use ottla_types::Offset;
+
+use crate::{
+    error::Fault,
+    log::{
+        Log, checkpoint,
+        log_start::{LogStart, Remote},
+        reader::LogReader,
+        state::State,
+    },
+};
+
+impl Log {
+    /// Returns the first offset of the records that precede this log in remote storage. `None` if there are
+    /// none.
+    #[must_use]
+    pub fn remote_start(&self) -> Option<Offset> {
+        self.reader.state.read().remote_start
+    }
+
+    /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none.
+    /// `producers` is the owner's snapshot of the producers before `offset`.
+    ///
+    /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
+    ///
+    /// [`LogDir::sync_store`]: crate::LogDir::sync_store
+    ///
+    /// # Errors
+    /// [`Fault::OutOfOrder`] if `offset` is beyond the log end; another [`Fault`] if the store fails.
+    pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
+        let local = self.log_start();
+        if offset <= self.remote_start().unwrap_or(local) {
+            return Ok(());
+        }
+        let producers = match offset < local {
+            true => self.reader.producers_at_start()?.unwrap_or_default(),
+            false => Bytes::copy_from_slice(producers),
+        };
+        let remote = Remote::between(offset, local, &self.reader.state.read().epochs);
+        self.set_start(&LogStart { offset: offset.max(local), remote, producers })
+    }
+
+    /// Moves the log start to `offset` as [`advance_log_start`](Self::advance_log_start) does, but keeps the
+    /// earlier records as remote ones. The batches before `offset` must be synced.
+    ///
+    /// # Errors
+    /// As for [`advance_log_start`](Self::advance_log_start).
+    pub fn offload(&mut self, offset: Offset, producers: Bytes) -> Result<(), Fault> {
+        let local = self.log_start();
+        if offset <= local {
+            return Ok(());
+        }
+        let remote = Remote::between(self.remote_start().unwrap_or(local), offset, &self.epochs());
+        self.set_start(&LogStart { offset, remote, producers })
+    }
+
+    /// Gives this copy of the log `source` the same starts, as far as it has records.
+    ///
+    /// # Errors
+    /// The inner [`Fault`] is of this log's store, the outer one of the source's.
+    pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), Fault>, Fault> {
+        let starts = |state: &State| (state.log_start, state.remote_start);
+        let (start, remote_start) = starts(&source.state.read());
+        if remote_start.is_none() {
+            return Ok(self.advance_log_start(start.min(self.log_end()), b""));
+        }
+        if starts(&self.reader.state.read()) == (start, remote_start) {
+            return Ok(Ok(()));
+        }
+        let entry = source.stored_start()?.map(|entry| LogStart { offset: entry.offset.max(start), ..entry });
+        Ok(match entry.filter(|entry| (self.log_start()..=self.log_end()).contains(&entry.offset)) {
+            Some(entry) => self
+                .set_start(&entry)
+                .and_then(|()| self.reader.shared.sync_store())
+                .and_then(|()| self.reader.leave_remote_snapshot()),
+            None => Ok(()),
+        })
+    }
+
+    fn set_start(&mut self, start: &LogStart) -> Result<(), Fault> {
+        let offset = start.offset;
+        let log_end = self.log_end();
+        if offset > log_end {
+            return Err(Fault::OutOfOrder { path: self.reader.path(), given: offset, log_end });
+        }
+        start.write(&self.reader)?;
+        let mut state = self.reader.state.write();
+        state.log_start = offset;
+        state.snapshots.advance_start(offset, start.producers.clone());
+        start.apply_remote(&mut state);
+        drop(state);
+        self.reader.mark_dirty();
+        Ok(())
+    }
+
+    /// Puts remote records before this log, which must start at the head's local start. The change is synced.
+    /// The owner must read the producers again, because transactions may begin in the head.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn attach_head(&mut self, head: &RemoteHead) -> Result<(), Fault> {
+        let start = start_after(head);
+        let checkpointing = self.reader.shared.checkpointing.lock();
+        let mut state = self.reader.state.write();
+        state.snapshots.latest = None;
+        state.snapshots.synced = None;
+        state.snapshots.quiet = false;
+        state.snapshots.resets = state.snapshots.resets.wrapping_add(1);
+        state.snapshots.advance_start(start.offset, start.producers.clone());
+        state.aborted_end = state.aborted_end.min(start.offset);
+        start.apply_remote(&mut state);
+        drop(state);
+        checkpoint::write_one(&self.reader, true, true)?;
+        drop(checkpointing);
+        self.reader.leave_remote_snapshot()
+    }
+
+    /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the
+    /// new one.
+    ///
+    /// # Errors
+    /// Same as [`Log::truncate_to`].
+    pub fn start_from(&mut self, head: &RemoteHead) -> Result<(), Fault> {
+        self.start_over(&start_after(head))?;
+        self.reader.leave_remote_snapshot()
+    }
+}
+
+fn start_after(head: &RemoteHead) -> LogStart {
+    let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
+    let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
+    LogStart { offset: head.local_start, remote, producers }
+}

@@ -1,0 +1,71 @@
+//! Removes the file of a segment that an open log has replaced or deleted.
+
+use std::{
+    fs::{self, File, Metadata},
+    os::unix::fs::MetadataExt,
+    sync::{Arc, Weak},
+    time::SystemTime,
+};
+
+use ottla_types::Offset;
+
+use crate::{
+    disk::gradual_delete::{deleted, open_unread, remove_if_there, shorten},
+    error::Fault,
+    log::reader::LogReader,
+    segment::file_cache::Handle,
+};
+
+/// A segment that a log has replaced or deleted. Its file ends in `.deleted`. A start removes such files.
+#[derive(Debug)]
+pub(crate) struct OldSegment {
+    log: Weak<LogReader>,
+    base: Offset,
+    /// The renamed file. A newer segment's file may get the same name.
+    file: Option<FileId>,
+    /// The file, if readers have not finished with it.
+    read: Weak<File>,
+}
+
+/// Inode number and time of creation. File systems use the numbers of removed files again.
+type FileId = (u64, Option<SystemTime>);
+
+fn id_of(file: &Metadata) -> FileId {
+    (file.ino(), file.created().ok())
+}
+
+impl OldSegment {
+    /// Closes a segment's file, which has been renamed. The caller holds the log's lock `syncing`.
+    pub(crate) fn new(log: &Arc<LogReader>, handle: &Handle) -> Self {
+        let renamed = fs::symlink_metadata(deleted(&log.segment_path(handle.base)));
+        let file = renamed.ok().map(|renamed| id_of(&renamed));
+        Self { log: Arc::downgrade(log), base: handle.base, file, read: handle.close() }
+    }
+
+    /// Removes the file and frees its disk space: in small steps as long as `gently` returns true, otherwise
+    /// at once. Does nothing if the log was closed or removed. A new log may then have a file with the same
+    /// name.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub(crate) fn remove(&self, gently: &dyn Fn() -> bool) -> Result<(), Fault> {
+        let Some(log) = self.log.upgrade() else { return Ok(()) };
+        let path = deleted(&log.segment_path(self.base));
+        let unread = {
+            // Removals take this lock.
+            let _not_removed = log.syncing.lock();
+            if log.is_removed() {
+                return Ok(());
+            }
+            let unread = open_unread(&path, &self.read, |found| self.file == Some(id_of(found)));
+            if unread.is_some() {
+                // A power cut could otherwise restore the old name of a shortened file. The next start would
+                // then delete all records after that file.
+                log.sync_names()?;
+            }
+            unread
+        };
+        unread.iter().for_each(|file| shorten(file, gently));
+        remove_if_there(&path)
+    }
+}

@@ -1,0 +1,310 @@
+//! Finds batches by offset, and ends reads at batch boundaries.
+
+use std::{fs::File, sync::Arc};
+
+use bytes::BytesMut;
+use ottla_records::BatchHeader;
+use ottla_types::Offset;
+use smallvec::SmallVec;
+
+use crate::{
+    cache::tail::TailBatch,
+    error::{Fault, ReadError},
+    log::{
+        reader::{
+            LogReader,
+            backlog::Loaded,
+            slice::{Part, Slice},
+            view::View,
+        },
+        state::{NONE, State},
+    },
+    segment::scan::{HEADERS, Scanner},
+};
+
+/// Maximum number of cached batches that a read returns without any copy. Each one is a slice of its own in
+/// the socket's vectored writes, so thousands would take too many system calls.
+const UNJOINED_BATCHES: usize = 256;
+/// Maximum size in bytes of a cached batch that a longer read copies, to join it with its neighbours.
+const JOINED_MAX: usize = 1 << 10;
+
+/// Location of a batch in a segment.
+struct Located {
+    view: View,
+    position: u64,
+    offset: Offset,
+}
+
+impl LogReader {
+    /// Reads whole batches, beginning with the one that contains `from`. If compaction removed that batch,
+    /// the read begins with the next one.
+    ///
+    /// The result has at most `max_bytes` and only batches that end before `upper_bound`. With
+    /// `at_least_one_batch`, the first batch is returned whatever its size. A read ends with its segment, so
+    /// it may return less than is available. The result is empty only if there is no batch, or none that
+    /// fits. Reads of backlogs share a budget. When it is used up, they are shorter, or empty without
+    /// `at_least_one_batch`.
+    ///
+    /// # Errors
+    /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::Fault`]
+    /// if the disk fails, or if the first batch is damaged. A read ends before later damage.
+    pub fn read(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        upper_bound: Offset,
+        at_least_one_batch: bool,
+    ) -> Result<Slice, ReadError> {
+        let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
+        loop {
+            let truncations = {
+                let state = self.state.read();
+                if from < state.log_start || from > state.log_end {
+                    let log_start = state.log_start;
+                    let log_end = state.log_end;
+                    return Err(ReadError::OutOfRange { offset: from, log_start, log_end });
+                }
+                if from >= upper_bound.min(state.log_end) {
+                    return Ok(Slice::default());
+                }
+                if let Some(slice) = self.read_tail(&state, &args) {
+                    return Ok(slice);
+                }
+                state.truncations
+            };
+            let result = self.read_files(&args);
+            // A truncation may have removed the file during the read. Only then read again.
+            if self.state.read().truncations == truncations {
+                return Ok(result?);
+            }
+        }
+    }
+
+    /// Same as [`read`](Self::read), but only from memory. `None` if the disk is needed, or `from` is out of
+    /// range.
+    #[must_use]
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        max_bytes: usize,
+        upper_bound: Offset,
+        at_least_one_batch: bool,
+    ) -> Option<Slice> {
+        let state = self.state.read();
+        let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
+        (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
+    }
+
+    /// Returns the header of the first batch that ends after `offset`. Unlike a read, this loads nothing
+    /// ahead, and does not count as a demand for the tail cache.
+    ///
+    /// # Errors
+    /// The disk fails, or the batch is damaged.
+    pub fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, Fault> {
+        let find = || {
+            let Some(found) = self.locate(offset)? else { return Ok(None) };
+            self.walk(&found.view, (found.position, offset), |_, _, header| Ok(Some(header)))
+        };
+        loop {
+            let truncations = self.state.read().truncations;
+            let result = find();
+            if self.state.read().truncations == truncations {
+                return result;
+            }
+        }
+    }
+
+    /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`, or if unsent
+    /// responses hold too much of it.
+    fn read_tail(&self, state: &State, args: &ReadArgs) -> Option<Slice> {
+        if state.tail.front()?.base > args.from {
+            return None;
+        }
+        let first = state.tail.partition_point(|batch| batch.next <= args.from);
+        if let Some(batch) = state.tail.get(first) {
+            self.shared.tail.demand.read_at(batch.place);
+        }
+        let mut slice = Slice::default();
+        let mut count = 0;
+        for batch in state.tail.range(first..) {
+            let fits =
+                slice.bytes + batch.len() <= args.max_bytes || (slice.is_empty() && args.at_least_one_batch);
+            if !fits || batch.next > args.upper_bound {
+                break;
+            }
+            if slice.is_empty() {
+                slice.first_batch_offset = batch.base;
+            }
+            slice.bytes += batch.len();
+            slice.end = batch.next;
+            count += 1;
+        }
+        slice.parts = parts_of(state.tail.range(first..first + count));
+        let Some(Part::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
+        let loans = &self.shared.tail.loans;
+        let joined = (count > UNJOINED_BATCHES).then(|| loans.count(slice.bytes));
+        let buffers = state.tail.range(first..first + count).flat_map(|batch| &batch.buffers);
+        loans.lend(last, buffers.flatten().chain(&joined)).then_some(slice)
+    }
+
+    fn read_files(&self, args: &ReadArgs) -> Result<Slice, Fault> {
+        let Some(found) = self.locate(args.from)? else { return Ok(Slice::default()) };
+        if found.offset >= args.upper_bound {
+            return Ok(Slice::default());
+        }
+        self.note_miss(&found);
+        if args.max_bytes == 0 && !args.at_least_one_batch {
+            return Ok(Slice::default());
+        }
+        let wanted = found.position..found.position.saturating_add(args.max_bytes.max(1) as u64);
+        let loaded = self.load(&found.view, wanted, args.upper_bound, args.at_least_one_batch)?;
+        let Some(Loaded { view, backlog }) = loaded else { return Ok(Slice::default()) };
+        let found = Located { view, ..found };
+        let file = self.open_segment(&found.view.handle)?;
+        let end = if args.upper_bound >= found.view.end {
+            found.view.size
+        } else {
+            self.end_before(&found.view, &file, found.position, args.upper_bound)?
+        };
+        let available = end - found.position;
+        let (len, end_offset) = if available <= args.max_bytes as u64 {
+            (available, args.upper_bound.min(found.view.end))
+        } else {
+            self.cut_to(&found, &file, args, end)?
+        };
+        let mut slice = Slice::default();
+        if let Some(len) = usize::try_from(len).ok().filter(|&len| len > 0) {
+            slice.bytes = len;
+            slice.first_batch_offset = found.offset;
+            slice.end = end_offset;
+            slice.parts.push(Part::File { file, offset: found.position, len });
+            slice.backlog = backlog;
+        }
+        Ok(slice)
+    }
+
+    /// Reports a read of the active segment. A larger tail cache could have served it.
+    fn note_miss(&self, found: &Located) {
+        let state = self.state.read();
+        if Arc::ptr_eq(&state.active().handle, &found.view.handle) {
+            self.shared.tail.demand.missed(state.active().size.saturating_sub(found.position));
+        }
+    }
+
+    /// Returns the size of the whole batches from `found` on that fit into `max_bytes`, and the offset after
+    /// them. Ends at an index entry if there is one, so that the next read begins without a search.
+    fn cut_to(
+        &self,
+        found: &Located,
+        file: &File,
+        args: &ReadArgs,
+        end: u64,
+    ) -> Result<(u64, Offset), Fault> {
+        let last = (found.position + args.max_bytes as u64).min(end);
+        if let Some(entry) = self.with_index(&found.view, |index| index.cut(found.position, last))? {
+            let next_batch = found.view.handle.base + i64::from(entry.relative);
+            return Ok((u64::from(entry.position) - found.position, next_batch));
+        }
+        let mut window = Vec::new();
+        let mut scanner = Scanner::new(file, end, HEADERS, &mut window);
+        let mut at = found.position;
+        let mut end_offset = found.offset;
+        while let Some(header) = self.header(&mut scanner, &found.view, at)? {
+            let next = at + header.size_in_bytes() as u64;
+            if next > last {
+                if at == found.position && args.at_least_one_batch {
+                    at = next;
+                    end_offset = header.next_offset();
+                }
+                break;
+            }
+            at = next;
+            end_offset = header.next_offset();
+        }
+        Ok((at - found.position, end_offset))
+    }
+
+    /// Returns the end position of the last batch that ends at or before `bound`. The search begins at
+    /// position `from`.
+    fn end_before(&self, view: &View, file: &File, from: u64, bound: Offset) -> Result<u64, Fault> {
+        let start = self.start_for(view, bound)?.map_or(0, |(position, _)| position).max(from);
+        let mut window = Vec::new();
+        let mut scanner = Scanner::new(file, view.size, HEADERS, &mut window);
+        let mut at = start;
+        while let Some(header) = self.header(&mut scanner, view, at)? {
+            if header.next_offset() > bound {
+                break;
+            }
+            at += header.size_in_bytes() as u64;
+        }
+        Ok(at)
+    }
+
+    /// Returns the first batch that ends after `offset`.
+    fn locate(&self, offset: Offset) -> Result<Option<Located>, Fault> {
+        let mut place = self.state.read().segment_of(offset);
+        loop {
+            let Some(view) = self.state.read().view(place) else { return Ok(None) };
+            if view.size > 0
+                && let Some(found) = self.locate_in(&view, offset)?
+            {
+                return Ok(Some(found));
+            }
+            place += 1;
+        }
+    }
+
+    fn locate_in(&self, view: &View, offset: Offset) -> Result<Option<Located>, Fault> {
+        let (start, first) = self.start_for(view, offset)?.unwrap_or((0, NONE));
+        if first == offset {
+            return Ok(Some(Located { view: view.clone(), position: start, offset }));
+        }
+        self.walk(view, (start, offset), |_, position, header| {
+            let found = || Located { view: view.clone(), position, offset: header.base_offset };
+            Ok((header.next_offset() > offset).then(found))
+        })
+    }
+
+    /// Returns position and offset of the last indexed batch at or before `offset`.
+    pub(crate) fn start_for(&self, view: &View, offset: Offset) -> Result<Option<(u64, Offset)>, Fault> {
+        let base = view.handle.base;
+        let relative =
+            u32::try_from(offset.saturating_sub(base).clamp(0, i64::from(u32::MAX))).unwrap_or(u32::MAX);
+        let entry = self.with_index(view, |index| index.floor(relative))?;
+        Ok(entry.map(|entry| (u64::from(entry.position), base + i64::from(entry.relative))))
+    }
+}
+
+/// Returns the bytes of cached batches. Among many batches, each run of small ones becomes one part.
+fn parts_of<'a>(batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone) -> SmallVec<[Part; 2]> {
+    let are_many = batches.len() > UNJOINED_BATCHES;
+    let is_joined = |batch: &&TailBatch| are_many && batch.len() <= JOINED_MAX;
+    let mut run = BytesMut::with_capacity(batches.clone().filter(is_joined).map(TailBatch::len).sum());
+    let mut parts = SmallVec::new();
+    for batch in batches {
+        if is_joined(&batch) {
+            run.extend_from_slice(&batch.head);
+            run.extend_from_slice(&batch.rest);
+            continue;
+        }
+        if !run.is_empty() {
+            parts.push(Part::Memory(run.split().freeze()));
+        }
+        parts.push(Part::Memory(batch.head.clone()));
+        if !batch.rest.is_empty() {
+            parts.push(Part::Memory(batch.rest.clone()));
+        }
+    }
+    if !run.is_empty() {
+        parts.push(Part::Memory(run.freeze()));
+    }
+    parts
+}
+
+/// Arguments of a read.
+struct ReadArgs {
+    from: Offset,
+    max_bytes: usize,
+    upper_bound: Offset,
+    at_least_one_batch: bool,
+}

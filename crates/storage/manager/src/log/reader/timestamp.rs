@@ -1,0 +1,136 @@
+//! Finds records by timestamp.
+
+use ottla_records::{BatchHeader, Room};
+use ottla_types::Offset;
+
+use crate::{
+    error::Fault,
+    log::{
+        reader::{LogReader, TimestampHit, view::View},
+        state::NONE,
+    },
+    segment::scan::WHOLE,
+};
+
+impl LogReader {
+    /// Returns the record with the lowest offset whose timestamp is at least `timestamp` (KIP-79). Ignores
+    /// records before the log start. The search looks inside batches, also compressed ones. Returns `None` if
+    /// there is no such record.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails or a batch on the way is damaged.
+    pub fn find_by_timestamp(
+        &self,
+        timestamp: i64,
+        room: &mut Room<'_>,
+    ) -> Result<Option<TimestampHit>, Fault> {
+        self.retrying(|| {
+            let log_start = self.log_start();
+            for view in self.views() {
+                if view.max_timestamp >= timestamp
+                    && view.end > log_start
+                    && let Some(hit) = self.search(&view, timestamp, log_start, room)?
+                {
+                    return Ok(Some(hit));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Returns the first record with the log's greatest timestamp (KIP-734), or `None` if no record has a
+    /// timestamp. Ignores records before the log start.
+    ///
+    /// # Errors
+    /// Same as [`LogReader::find_by_timestamp`].
+    pub fn max_timestamp(&self, room: &mut Room<'_>) -> Result<Option<TimestampHit>, Fault> {
+        let max = self.views().iter().map(|view| view.max_timestamp).max().unwrap_or(NONE);
+        let find =
+            |max, room: &mut Room<'_>| if max == NONE { Ok(None) } else { self.find_by_timestamp(max, room) };
+        match find(max, room)? {
+            // The record with a segment's greatest timestamp may be deleted.
+            None if max != NONE => find(self.retrying(|| self.max_after_log_start(room))?, room),
+            hit => Ok(hit),
+        }
+    }
+
+    /// Returns the greatest timestamp at or after the log start. Reads only the segment that contains the log
+    /// start.
+    fn max_after_log_start(&self, room: &mut Room<'_>) -> Result<i64, Fault> {
+        let log_start = self.log_start();
+        let mut max = NONE;
+        for view in self.views().iter().rev().filter(|view| view.end > log_start) {
+            if view.handle.base >= log_start {
+                max = max.max(view.max_timestamp);
+            } else if view.max_timestamp > max {
+                max = max.max(self.max_in(view, log_start, room)?);
+            }
+        }
+        Ok(max)
+    }
+
+    /// Returns the greatest timestamp of a segment at or after the log start.
+    fn max_in(&self, view: &View, log_start: Offset, room: &mut Room<'_>) -> Result<i64, Fault> {
+        let start = self.start_for(view, log_start)?.map_or(0, |(position, _)| position);
+        let mut max = NONE;
+        self.walk(view, (start, log_start), |scanner, at, header| {
+            if header.next_offset() <= log_start {
+                return Ok(None);
+            }
+            if (header.base_offset >= log_start && header.records_count > 0) || !may_read(&header, room) {
+                max = max.max(header.max_timestamp);
+            } else {
+                let batch = self.batch(scanner, view, at, header)?;
+                max = max
+                    .max(batch.max_timestamp_from(log_start, room).map_err(|_| self.bad_record(view, at))?);
+            }
+            Ok(None::<()>)
+        })?;
+        Ok(max)
+    }
+
+    fn bad_record(&self, view: &View, position: u64) -> Fault {
+        let what = "a record cannot be parsed: check the disk for errors";
+        Fault::Segment { path: self.segment_path(view.handle.base), position, what }
+    }
+
+    /// Repeats a search through files if the log was truncated meanwhile.
+    pub(crate) fn retrying<R>(&self, mut walk: impl FnMut() -> Result<R, Fault>) -> Result<R, Fault> {
+        loop {
+            let truncations = self.state.read().truncations;
+            let result = walk();
+            if self.state.read().truncations == truncations {
+                return result;
+            }
+        }
+    }
+
+    fn search(
+        &self,
+        view: &View,
+        timestamp: i64,
+        log_start: Offset,
+        room: &mut Room<'_>,
+    ) -> Result<Option<TimestampHit>, Fault> {
+        let entry = self.with_index(view, |index| index.before_time(timestamp))?;
+        let start = entry.map_or(0, |entry| u64::from(entry.position));
+        self.walk(view, (start, log_start), |scanner, at, header| {
+            if header.max_timestamp < timestamp || header.next_offset() <= log_start {
+                return Ok(None);
+            }
+            let found = if may_read(&header, room) {
+                let batch = self.batch(scanner, view, at, header)?;
+                batch.first_at(timestamp, log_start, room).map_err(|_| self.bad_record(view, at))?
+            } else {
+                Some(header.first_at_most(log_start))
+            };
+            let leader_epoch = header.partition_leader_epoch;
+            Ok(found.map(|(offset, timestamp)| TimestampHit { offset, timestamp, leader_epoch }))
+        })
+    }
+}
+
+/// True if a search may read this batch. A small one takes no more memory than its verification has taken.
+fn may_read(header: &BatchHeader, room: &mut Room<'_>) -> bool {
+    header.size_in_bytes() <= WHOLE || room(header.size_in_bytes())
+}

@@ -1,0 +1,235 @@
+//! Verifies stored batches before they are read, and remembers damage until it is repaired (docs/adr/0027).
+
+use std::{cell::RefCell, ops::Range, time::Duration};
+
+use ottla_records::BatchHeader;
+use ottla_types::Offset;
+use parking_lot::{MappedMutexGuard, MutexGuard};
+
+use crate::{
+    error::Fault,
+    log::{
+        reader::{LogReader, view::View},
+        state::Damage,
+    },
+    segment::{
+        checksums::Block,
+        file_cache::Handle,
+        recently_verified::Recent,
+        scan::{HEADERS, Scanner, WHOLE, read_full},
+        write::PAGE,
+    },
+};
+
+/// Maximum size in bytes of the buffer that a thread keeps for verifications.
+const KEPT_BUFFER: usize = 2 << 20;
+
+/// Offsets with which [`LogReader::walk`] skips all damage, or none.
+pub(crate) const SKIP_ALL: Offset = Offset::MAX;
+pub(crate) const SKIP_NONE: Offset = Offset::MIN;
+
+impl LogReader {
+    /// Returns the known damage after the log start, in order. Adjacent ranges of a segment are joined.
+    #[must_use]
+    pub fn damage(&self) -> Vec<Damage> {
+        let state = self.state.read();
+        let mut joined: Vec<Damage> = Vec::new();
+        for next in state.damage.iter().filter(|damage| damage.offsets.end > state.log_start) {
+            match joined.last_mut() {
+                Some(last) if last.segment == next.segment && last.bytes.end == next.bytes.start => {
+                    last.bytes.end = next.bytes.end;
+                    last.offsets.end = next.offsets.end;
+                }
+                _ => joined.push(next.clone()),
+            }
+        }
+        joined
+    }
+
+    /// Verifies the blocks with bytes in the range, which begins with a batch. Returns the segment as if it
+    /// ended after these blocks, or at the first damage. The inner error is the damage at the range's begin.
+    pub(crate) fn verified(&self, view: &View, bytes: Range<u64>) -> Result<Result<View, Damage>, Fault> {
+        let base = view.handle.base;
+        let (span, size) = self.with_index(view, |index| {
+            let mut blocks = index.blocks(base, bytes.clone());
+            (
+                blocks.next().map(|first| (first.bytes.start, blocks.next_back().unwrap_or(first))),
+                index.end().position,
+            )
+        })?;
+        let (start, last) = span.ok_or_else(|| self.unreadable(base, bytes.start))?;
+        self.verify_unless_recent(view, start..last.bytes.end, size)?;
+        let state = self.state.read();
+        let damage =
+            state.damage.iter().find(|damage| damage.segment == base && damage.bytes.end > bytes.start);
+        let (size, end) = match damage {
+            Some(damage) if damage.bytes.start <= bytes.start => return Ok(Err(damage.clone())),
+            Some(damage) if damage.bytes.start < last.bytes.end => (damage.bytes.start, damage.offsets.start),
+            _ => (last.bytes.end, last.offsets.end),
+        };
+        Ok(Ok(if size < view.size { View { size, end, ..view.clone() } } else { view.clone() }))
+    }
+
+    /// Passes the verified batches from `position` on to `visit`, until it returns a value. Skips damage that
+    /// ends at or before the offset `from`.
+    pub(crate) fn walk<T>(
+        &self,
+        view: &View,
+        (mut at, from): (u64, Offset),
+        mut visit: impl FnMut(&mut Scanner<'_>, u64, BatchHeader) -> Result<Option<T>, Fault>,
+    ) -> Result<Option<T>, Fault> {
+        let mut window = Vec::new();
+        while at < view.size {
+            let whole = match self.verified(view, at..at + 1)? {
+                Ok(whole) => whole,
+                Err(damage) if damage.offsets.end <= from => {
+                    at = damage.bytes.end;
+                    continue;
+                }
+                Err(_) => return Err(self.unreadable(view.handle.base, at)),
+            };
+            let file = self.open_segment(&view.handle)?;
+            let mut scanner = Scanner::new(&file, whole.size, HEADERS, &mut window);
+            while let Some(header) = self.header(&mut scanner, view, at)? {
+                if let Some(found) = visit(&mut scanner, at, header)? {
+                    return Ok(Some(found));
+                }
+                at += header.size_in_bytes() as u64;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the recent bytes of a segment that has `size` bytes at `now`.
+    pub(crate) fn recent<'a>(
+        &self,
+        handle: &'a Handle,
+        size: u64,
+        now: Duration,
+    ) -> MappedMutexGuard<'a, Recent> {
+        MutexGuard::map(handle.recent.lock(), |slot| {
+            let recent = &mut **slot.get_or_insert_with(|| Recent::new(now, size));
+            recent.update(now, size, self.shared.verify_interval);
+            recent
+        })
+    }
+
+    /// Verifies the blocks in `span`, except recent ones. `size` is the segment's size.
+    fn verify_unless_recent(&self, view: &View, span: Range<u64>, size: u64) -> Result<(), Fault> {
+        let handle = &view.handle;
+        if self.recent(handle, size, self.shared.clock.monotonic()).contains(&span) {
+            return Ok(());
+        }
+        let mut blocks: Vec<Block> =
+            self.with_index(view, |index| index.blocks(handle.base, span.clone()).collect())?;
+        if let Some(recent) = &*handle.recent.lock() {
+            blocks.retain(|block| !recent.contains(&block.bytes));
+        }
+        // One read serves adjacent blocks, as long as they stay in the processor's cache.
+        let share_read = |a: &Block, b: &Block| {
+            a.bytes.end == b.bytes.start && a.bytes.start / WHOLE as u64 == b.bytes.start / WHOLE as u64
+        };
+        for run in blocks.chunk_by(share_read) {
+            self.verify_run(view, run)?;
+        }
+        if let Some(recent) = &mut *handle.recent.lock() {
+            recent.add(span);
+        }
+        Ok(())
+    }
+
+    fn verify_run(&self, view: &View, run: &[Block]) -> Result<(), Fault> {
+        thread_local! {
+            static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+        }
+        BUFFER.with_borrow_mut(|buffer| {
+            let len: usize = run.iter().map(Block::len).sum();
+            // Many readers can meet a large batch at once. Only the search for its damage needs all of it.
+            if len > KEPT_BUFFER
+                && let Ok(file) = self.open_segment(&view.handle)
+            {
+                let mut scanner = Scanner::new(&file, run[0].bytes.start + len as u64, WHOLE, buffer);
+                if run.iter().all(|block| block.is_whole_in(&mut scanner).unwrap_or(false)) {
+                    return Ok(());
+                }
+            }
+            buffer.resize(len.max(buffer.len()), 0);
+            let read = self.read_stored(view, run[0].bytes.start, &mut buffer[..len]);
+            let examined = read.and_then(|()| self.examine(view, run, &buffer[..len]));
+            if buffer.len() > KEPT_BUFFER {
+                *buffer = Vec::new();
+            }
+            examined
+        })
+    }
+
+    /// Fills `out` from a segment file. Zeros stand for bytes that are missing or unreadable.
+    pub(crate) fn read_stored(&self, view: &View, position: u64, out: &mut [u8]) -> Result<(), Fault> {
+        self.read_or_zeros(position, out, |at, out| {
+            let file = self.open_segment(&view.handle)?;
+            read_full(&file, out, at).map_err(|e| Fault::io("read", self.segment_path(view.handle.base))(e))
+        })
+    }
+
+    /// Fills `out` by calls of `read`. A missing file and pages with bad sectors count as zeros.
+    pub(crate) fn read_or_zeros(
+        &self,
+        position: u64,
+        out: &mut [u8],
+        read: impl Fn(u64, &mut [u8]) -> Result<usize, Fault> + Copy,
+    ) -> Result<(), Fault> {
+        let got = match read(position, out) {
+            Err(fault) if self.is_removed() || !(fault.is_damage() || fault.is_not_found()) => {
+                return Err(fault);
+            }
+            Err(fault) if fault.is_damage() => {
+                // Halve the range at the begin of a page, until the bad pages are found.
+                let middle = (position + out.len() as u64 / 2) / PAGE * PAGE;
+                let first = (middle.max(position / PAGE * PAGE + PAGE) - position) as usize;
+                if let Some((low, high)) =
+                    out.split_at_mut_checked(first).filter(|(_, high)| !high.is_empty())
+                {
+                    self.read_or_zeros(position, low, read)?;
+                    return self.read_or_zeros(position + first as u64, high, read);
+                }
+                0
+            }
+            got => got.unwrap_or(0),
+        };
+        out[got..].fill(0);
+        Ok(())
+    }
+
+    /// Verifies adjacent blocks, whose content is `bytes`, and notes their damage.
+    pub(crate) fn examine(&self, view: &View, run: &[Block], mut bytes: &[u8]) -> Result<(), Fault> {
+        for block in run {
+            let (own, rest) = bytes.split_at(block.len());
+            if !block.is_whole(own) {
+                self.note_damage(view, block, own)?;
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// Replaces the known damage of a block by that of `bytes`. Fails if the log's files have changed since
+    /// `view` was taken, because the bytes may then belong to another segment.
+    pub(crate) fn note_damage(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
+        let segment = view.handle.base;
+        let start = block.bytes.start;
+        let found = block.damage(bytes, &self.epochs()).into_iter().map(|(span, offsets)| Damage {
+            segment,
+            bytes: start + span.start as u64..start + span.end as u64,
+            offsets,
+        });
+        let mut state = self.state.write();
+        if state.truncations != view.truncations || self.is_removed() {
+            return Err(self.unreadable(segment, start));
+        }
+        let place =
+            |at| state.damage.partition_point(|known| (known.segment, known.bytes.start) < (segment, at));
+        let known = place(start)..place(block.bytes.end);
+        state.damage.splice(known, found);
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! The list of a dir's logs, and their offsets in Kafka's text files.
+
+use std::sync::{Arc, Weak, atomic::Ordering};
+
+use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
+
+use crate::{
+    disk::text,
+    error::Fault,
+    log::{
+        dir_state::{CleanedFile, Line, Registered, Texts},
+        reader::{LogReader, SharedDir},
+    },
+    names,
+    store::Family,
+};
+
+impl Line {
+    fn of(reader: &LogReader) -> Self {
+        let state = reader.state.read();
+        if state.closed.is_some() {
+            // Without a checkpoint, these offsets are the evidence on which the next start closes the log.
+            let Texts { recovery_points, log_starts, high_watermarks, cleaned } = &reader.shared.texts;
+            let [recovery_point, log_start, high_watermark, cleaned] =
+                [recovery_points, log_starts, high_watermarks, cleaned]
+                    .map(|of| of.get(reader.partition()).copied());
+            return Self {
+                recovery_point: recovery_point.unwrap_or(0),
+                log_start,
+                high_watermark: high_watermark.unwrap_or(-1),
+                cleaned: cleaned.unwrap_or(-1),
+            };
+        }
+        Self {
+            recovery_point: state.recovery_point,
+            log_start: state
+                .remote_start
+                .or(Some(state.log_start).filter(|start| *start > state.segments[0].base)),
+            high_watermark: reader.high_watermark.load(Ordering::Relaxed),
+            cleaned: reader.cleaned.load(Ordering::Relaxed),
+        }
+    }
+}
+
+impl SharedDir {
+    pub(crate) fn register(&self, reader: &Arc<LogReader>) {
+        if let Some(&offset) = self.texts.high_watermarks.get(reader.partition()) {
+            reader.high_watermark.store(offset.min(reader.log_end()), Ordering::Relaxed);
+        }
+        match self.texts.cleaned.get(reader.partition()) {
+            Some(&offset) if offset <= reader.log_end() => reader.cleaned.store(offset, Ordering::Relaxed),
+            // Damage has shortened the log, so its new records at these offsets are not cleaned.
+            Some(_) => self.cleaned_file.lock().outdated = true,
+            None => {}
+        }
+        let registered = Registered { reader: Arc::downgrade(reader), closed: None };
+        self.logs.lock().insert(reader.partition().clone(), registered);
+    }
+
+    /// Notes that a log was closed. Its offsets stay known for Kafka's text files.
+    pub(crate) fn unregister(&self, reader: &LogReader) {
+        let registered = Registered { reader: Weak::new(), closed: Some(Line::of(reader)) };
+        self.logs.lock().insert(reader.partition().clone(), registered);
+    }
+
+    /// Adds the partition's open log to the next checkpoint.
+    pub(crate) fn mark_dirty(&self, partition: &TopicPartition) {
+        let open = self.logs.lock().get(partition).and_then(|known| known.reader.upgrade());
+        open.iter().for_each(LogReader::mark_dirty);
+    }
+
+    /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the
+    /// partition uses them.
+    pub(crate) fn forget(&self, reader: &Arc<LogReader>) -> Result<(), Fault> {
+        let partition = reader.partition();
+        {
+            let mut logs = self.logs.lock();
+            if logs.get(partition).is_some_and(|known| known.reader.as_ptr() != Arc::as_ptr(reader)) {
+                return Ok(());
+            }
+            logs.remove(partition);
+        }
+        if reader.high_watermark.load(Ordering::Relaxed) > 0 {
+            self.high_watermarks_file.lowered(partition);
+        }
+        self.commit_to_sync(self.deletions_for(partition))
+    }
+
+    /// Deletes the store's entries of an earlier log with the same name, before a new log gets records. Such
+    /// entries exist if a crash interrupted the removal of the earlier log, for example after a move to
+    /// another dir. Also removes the earlier log from Kafka's text files: the new records are neither
+    /// cleaned nor committed.
+    ///
+    /// The deletion is synced, together with earlier unsynced deletions. Otherwise a power cut could restore
+    /// entries that contradict the new log's records. One sync covers all names, so a new log usually costs
+    /// only two lookups.
+    pub(crate) fn forget_previous(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        // Hold the lock until the sync is done, so that no other new log gets records before the sync.
+        let mut unsynced = self.unsynced.lock();
+        if *unsynced || self.has_entries(partition)? {
+            self.deletions_for(partition).commit_synced()?;
+            *unsynced = false;
+        }
+        self.correct_high_watermark(partition)?;
+        self.write_cleaned_if(|file| file.names.contains(partition))
+    }
+
+    fn has_entries(&self, partition: &TopicPartition) -> Result<bool, Fault> {
+        for key in [names::checkpoint_key(partition), names::log_start_key(partition)] {
+            if self.store.get(Family::Index, &key)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(self.losses.contains_key(partition))
+    }
+
+    /// Writes `cleaner-offset-checkpoint` if `needed` is true for its state.
+    pub(crate) fn write_cleaned_if(&self, needed: impl FnOnce(&CleanedFile) -> bool) -> Result<(), Fault> {
+        // One writer at a time, or an older text could replace a newer one.
+        let mut file = self.cleaned_file.lock();
+        if needed(&file) {
+            let mut lines = self.lines();
+            lines.retain(|(_, line)| line.cleaned >= 0);
+            self.write_text(names::CLEANED, &lines, &|line| Some(line.cleaned))?;
+            let names = lines.into_iter().map(|(partition, _)| partition).collect();
+            *file = CleanedFile { names, outdated: false };
+        }
+        Ok(())
+    }
+
+    pub(crate) fn lines(&self) -> Vec<(TopicPartition, Line)> {
+        let logs = self.logs.lock();
+        let line = |registered: &Registered<LogReader>| match registered.reader.upgrade() {
+            Some(reader) => Some(Line::of(&reader)),
+            None => registered.closed,
+        };
+        let known = |(partition, registered)| Some((TopicPartition::clone(partition), line(registered)?));
+        logs.iter().filter(|(partition, _)| &*partition.topic != METADATA_TOPIC).filter_map(known).collect()
+    }
+
+    pub(crate) fn write_text(
+        &self,
+        name: &str,
+        lines: &[(TopicPartition, Line)],
+        keep: &dyn Fn(&Line) -> Option<Offset>,
+    ) -> Result<(), Fault> {
+        let kept: Vec<_> = lines.iter().filter_map(|(p, line)| Some((p, keep(line)?))).collect();
+        let text = text::offsets_text(kept.into_iter());
+        self.files.with_room(|| text::replace(&self.path.join(name), text.as_bytes(), true))
+    }
+}

@@ -1,0 +1,290 @@
+//! State of an open log in memory.
+
+use std::{collections::VecDeque, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use ottla_records::BatchHeader;
+use ottla_storage_core::{EpochEnd, LeaderEpochs};
+use ottla_types::{LeaderEpoch, Offset};
+
+use crate::{
+    cache::tail::TailBatch,
+    log::epochs,
+    segment::{
+        file_cache::Handle,
+        index::{self, Index},
+    },
+};
+
+/// Stands for a missing timestamp, as in Kafka's format.
+pub(crate) const NONE: i64 = -1;
+
+/// One segment.
+#[derive(Clone, Debug)]
+pub(crate) struct Segment {
+    pub(crate) base: Offset,
+    /// Bytes of complete batches. The file may be longer while an append is under way.
+    pub(crate) size: u64,
+    /// Greatest timestamp; -1 if there is none.
+    pub(crate) max_timestamp: i64,
+    /// Greatest timestamp of the first batch; -1 if there is none. Kafka counts `segment.ms` from this time.
+    pub(crate) first_timestamp: i64,
+    /// Wall-clock time at which the segment began. `segment.ms` counts from this time if the first batch has
+    /// no timestamp.
+    pub(crate) created: i64,
+    pub(crate) handle: Arc<Handle>,
+}
+
+impl Segment {
+    pub(crate) fn new(base: Offset, created: i64) -> Self {
+        Self { base, size: 0, max_timestamp: NONE, first_timestamp: NONE, created, handle: Handle::new(base) }
+    }
+
+    /// Adds a batch at the segment's end. Returns false if the segment cannot hold the batch's offset or
+    /// position.
+    pub(crate) fn note(&mut self, index: &mut Index, header: &BatchHeader, interval: u32) -> bool {
+        let Some(relative) = index::relative(self.base, header.base_offset) else { return false };
+        let Ok(position) = u32::try_from(self.size) else { return false };
+        index.note(header, (relative, position), self.max_timestamp, interval);
+        if self.size == 0 {
+            self.first_timestamp = header.max_timestamp;
+        }
+        self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
+        self.size += header.size_in_bytes() as u64;
+        true
+    }
+}
+
+/// Snapshots of the producer states, which the log's owner provides.
+///
+/// An empty snapshot means that no batch before its offset came from a producer with an id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Snapshots {
+    /// The newest snapshot.
+    pub(crate) latest: Option<(Offset, Bytes)>,
+    /// The newest snapshot whose batches are all synced. A start after a power cut uses this one.
+    pub(crate) synced: Option<(Offset, Bytes)>,
+    /// True if no batch of a producer with an id came after `latest`. That snapshot is then valid for the log
+    /// end, too.
+    pub(crate) quiet: bool,
+    /// Counts the calls of [`forget_older`](Self::forget_older).
+    pub(crate) resets: u32,
+    /// Counts changes of the snapshots.
+    pub(crate) version: u32,
+    /// The version in the store.
+    pub(crate) stored_version: u32,
+}
+
+impl Snapshots {
+    /// Returns the snapshots of an empty log.
+    pub(crate) fn empty_at(offset: Offset) -> Self {
+        Self {
+            latest: Some((offset, Bytes::new())),
+            synced: None,
+            quiet: true,
+            resets: 0,
+            version: 1,
+            stored_version: 0,
+        }
+    }
+
+    /// Returns the number of bytes that the next checkpoint has to write.
+    pub(crate) fn unstored_bytes(&self) -> usize {
+        if self.version == self.stored_version {
+            return 0;
+        }
+        let changed = [&self.latest, &self.synced].into_iter();
+        changed.flatten().map(|(_, bytes)| bytes.len()).sum()
+    }
+
+    /// Replaces the latest snapshot, and keeps the old one if its batches are synced.
+    pub(crate) fn set(&mut self, offset: Offset, snapshot: Bytes, log_end: Offset, recovery_point: Offset) {
+        if let Some(old) = self.latest.take()
+            && old.0 <= recovery_point
+        {
+            self.synced = Some(old);
+        }
+        self.latest = Some((offset, snapshot));
+        self.quiet = offset == log_end;
+        self.version = self.version.wrapping_add(1);
+    }
+
+    /// Forgets all snapshots before the latest one.
+    pub(crate) fn forget_older(&mut self) {
+        self.synced = None;
+        self.resets = self.resets.wrapping_add(1);
+    }
+
+    /// Keeps the latest snapshot of `before`, which was taken before a sync. Under load, the latest snapshot
+    /// is always newer than the recovery point, so [`set`](Self::set) alone would never keep one.
+    pub(crate) fn keep_synced(&mut self, before: Self) {
+        let offset = |slot: &Option<(Offset, Bytes)>| slot.as_ref().map(|(offset, _)| *offset);
+        let is_replaced = offset(&before.latest) < offset(&self.latest);
+        if before.resets == self.resets && is_replaced && offset(&before.latest) > offset(&self.synced) {
+            self.synced = before.latest;
+            self.version = self.version.wrapping_add(1);
+        }
+    }
+
+    /// Replaces snapshots that are older than the new log start by `producers`, which covers all batches
+    /// before the log start. The batches between an older snapshot and the log start may be deleted.
+    pub(crate) fn advance_start(&mut self, log_start: Offset, producers: Bytes) {
+        for slot in [&mut self.latest, &mut self.synced] {
+            if slot.as_ref().is_none_or(|(offset, _)| *offset < log_start) {
+                *slot = Some((log_start, producers.clone()));
+            }
+        }
+        self.version = self.version.wrapping_add(1);
+    }
+
+    /// Drops snapshots that cover batches at or after `end`.
+    pub(crate) fn truncate(&mut self, end: Offset) {
+        let cut = |slot: Option<(Offset, Bytes)>| match slot {
+            Some((offset, bytes)) if offset <= end => Some((offset, bytes)),
+            Some((_, bytes)) if bytes.is_empty() => Some((end, bytes)),
+            _ => None,
+        };
+        let latest = cut(self.latest.take());
+        self.synced = cut(self.synced.take());
+        self.quiet = self.quiet && latest.is_some();
+        self.latest = latest.or_else(|| self.synced.clone());
+        self.version = self.version.wrapping_add(1);
+    }
+}
+
+/// Part of the active segment's index that is already in the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stored {
+    pub(crate) base: Offset,
+    pub(crate) entries: usize,
+    pub(crate) generation: u32,
+}
+
+/// State of one log. Readers see it under a lock; only the owner changes it.
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) log_start: Offset,
+    /// First offset of the records that precede the log in remote storage. The epochs reach back to it.
+    pub(crate) remote_start: Option<Offset>,
+    pub(crate) log_end: Offset,
+    /// Segments in ascending order. There is always at least one, and the last one is active.
+    pub(crate) segments: Vec<Segment>,
+    /// Index of the active segment.
+    pub(crate) index: Index,
+    /// Cached batches at the end of the log, without gaps.
+    pub(crate) tail: VecDeque<TailBatch>,
+    pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
+    /// True if `leader-epoch-checkpoint` is out of date.
+    pub(crate) epochs_changed: bool,
+    /// All batches before this offset are synced.
+    pub(crate) recovery_point: Offset,
+    /// Size of the batches behind the recovery point, roughly.
+    pub(crate) unsynced_bytes: u64,
+    /// True if new or removed directory entries may not be synced.
+    pub(crate) names_unsynced: bool,
+    /// Counts removals and replacements of files. Readers that use files without the lock read again if the
+    /// number has changed.
+    pub(crate) truncations: u32,
+    /// Counts truncations at the end of the log. A compaction that began before such a truncation is
+    /// discarded.
+    pub(crate) cuts: u32,
+    pub(crate) snapshots: Snapshots,
+    /// `None` if the index chunks in the store cannot be reused.
+    pub(crate) stored: Option<Stored>,
+    /// True after a failed write or sync. The log then accepts no more writes.
+    pub(crate) broken: bool,
+    /// Known damage, ordered by segment and position. No range is longer than a block.
+    pub(crate) damage: Vec<Damage>,
+    /// The store has the aborted transactions whose markers are before this offset.
+    pub(crate) aborted_end: Offset,
+    /// Set if this state only stands in for files that contradict their checkpoint. It is never stored.
+    pub(crate) closed: Option<Box<Closed>>,
+}
+
+/// Facts about the files of a closed log.
+#[derive(Clone, Debug)]
+pub(crate) struct Closed {
+    /// The epoch of their last batch, and the offset after it.
+    pub(crate) end: EpochEnd,
+    /// The size of their batches in bytes.
+    pub(crate) size: u64,
+    /// A description of the missing records.
+    pub(crate) problem: String,
+}
+
+impl State {
+    /// Returns the state of an empty log that begins at `offset`.
+    pub(crate) fn empty(offset: Offset, created: i64) -> Self {
+        Self {
+            log_start: offset,
+            remote_start: None,
+            log_end: offset,
+            segments: vec![Segment::new(offset, created)],
+            index: Index::default(),
+            tail: VecDeque::new(),
+            epochs: Vec::new(),
+            epochs_changed: false,
+            recovery_point: offset,
+            unsynced_bytes: 0,
+            names_unsynced: true,
+            truncations: 0,
+            cuts: 0,
+            snapshots: Snapshots::empty_at(offset),
+            stored: None,
+            broken: false,
+            damage: Vec::new(),
+            aborted_end: 0,
+            closed: None,
+        }
+    }
+
+    pub(crate) fn active(&self) -> &Segment {
+        self.segments.last().expect("a log has a segment")
+    }
+
+    /// Returns the position in `segments` of the segment whose range contains `offset`.
+    pub(crate) fn segment_of(&self, offset: Offset) -> usize {
+        self.segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
+    }
+
+    /// Returns the epoch of the last batch in the log's files, and the offset after it.
+    pub(crate) fn end_of_files(&self) -> EpochEnd {
+        let epoch = LeaderEpochs::new(self.epochs.iter().copied()).epoch_of(self.log_end - 1).unwrap_or(-1);
+        self.closed.as_ref().map_or(EpochEnd { epoch, end_offset: self.log_end }, |closed| closed.end)
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.size).sum()
+    }
+
+    /// Adds a batch at the log end. Returns false if the active segment cannot hold it.
+    pub(crate) fn note(&mut self, header: &BatchHeader, interval: u32) -> bool {
+        let active = self.segments.last_mut().expect("a log has a segment");
+        if !active.note(&mut self.index, header, interval) {
+            return false;
+        }
+        self.log_end = header.next_offset();
+        self.unsynced_bytes += header.size_in_bytes() as u64;
+        if header.has_producer_id() {
+            self.snapshots.quiet = false;
+        }
+        let newest = self.epochs.last().map_or(-1, |&(epoch, _)| epoch);
+        if header.partition_leader_epoch > newest
+            && epochs::assign(&mut self.epochs, header.partition_leader_epoch, header.base_offset)
+        {
+            self.epochs_changed = true;
+        }
+        true
+    }
+}
+
+/// Batches that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// Positions in the segment file.
+    pub bytes: Range<u64>,
+    /// Offsets of the records.
+    pub offsets: Range<Offset>,
+}

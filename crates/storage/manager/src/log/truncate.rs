@@ -1,0 +1,310 @@
+//! Truncates logs. Followers do this to match their leader.
+
+use std::{
+    fs::File,
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+};
+
+use ottla_types::Offset;
+use parking_lot::MutexGuard;
+
+use crate::{
+    disk::gradual_delete::remove_if_there,
+    error::Fault,
+    log::{
+        Log, checkpoint, epochs,
+        log_start::LogStart,
+        reader::{LogReader, verify::SKIP_NONE},
+        state::{NONE, Segment, State},
+    },
+    segment::{
+        index::{self, Index},
+        leftovers,
+    },
+};
+
+/// The point where a log is cut.
+struct Cut {
+    /// Position in the list of segments of the new last segment.
+    segment: usize,
+    /// New size of that segment in bytes.
+    position: u64,
+    /// Index of the remaining part.
+    index: Index,
+    /// Greatest timestamp of the remaining part.
+    max_timestamp: i64,
+}
+
+impl Log {
+    /// Removes every batch that contains `offset` or follows it. The next record gets `offset`. Does not
+    /// change the log end if it is lower than `offset`.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails. The log then accepts no more writes. If the disk refuses a write because
+    /// it is full, or the system is out of file descriptors, nothing has changed.
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Fault> {
+        self.check_not_broken()?;
+        if offset >= self.log_end() {
+            self.forget_epochs_from(offset);
+            return Ok(());
+        }
+        self.lower_high_watermark(offset)?;
+        let shared = Arc::clone(&self.reader.shared);
+        let checkpointing = shared.checkpointing.lock();
+        let syncing = self.reader.syncing.lock();
+        // Find the cut under the locks, because retention and compaction change the segments, too.
+        let keeps_remote = self.remote_start().is_some() && offset == self.log_start();
+        if offset <= self.reader.state.read().segments[0].base && !keeps_remote {
+            drop((checkpointing, syncing));
+            return self.truncate_fully_and_start_at(offset);
+        }
+        let cut = self.reader.cut_at(offset, self.config.index_interval_bytes)?;
+        // Open files before the state changes. Without file descriptors, the truncation could not be
+        // completed or reverted later.
+        let (file, leftovers) = self.prepare_cut(&cut, offset)?;
+        self.lower_cleaned(offset)?;
+        let kept = cut.segment + 1;
+        let position = cut.position;
+        let old = self.change_state(checkpointing, false, |old| state_after(old, cut, offset))?;
+        self.change_files(|| {
+            self.remove_segments(&old.segments[kept..], false)?;
+            if let Some(file) = &file {
+                file.set_len(position).map_err(Fault::io("truncate a segment of", self.reader.path()))?;
+                self.reader.correct_file_time(old.segments[kept - 1].base);
+            }
+            leftovers::remove_all(leftovers)?;
+            self.sync_cut(file.as_deref())
+        })
+    }
+
+    /// Syncs a truncation. A power cut could otherwise bring back batches that the leader does not have. The
+    /// controller would compare them with other logs. The caller holds the lock `syncing`.
+    fn sync_cut(&self, file: Option<&File>) -> Result<(), Fault> {
+        if let Some(file) = file {
+            let sync = || file.sync_data().map_err(Fault::io("sync a segment of", self.reader.path()));
+            self.reader.shared.witness.watch(sync)?;
+        }
+        self.reader.sync_names().or_else(Fault::unless_temporary)
+    }
+
+    /// Opens the file to cut, if it exists, and lists Kafka's files to remove. Both need file descriptors.
+    fn prepare_cut(&self, cut: &Cut, offset: Offset) -> Result<(Option<Arc<File>>, Vec<PathBuf>), Fault> {
+        let handle = Arc::clone(&self.reader.state.read().segments[cut.segment].handle);
+        let leftovers = self.leftovers(Some(handle.base), offset)?;
+        let there = cut.position > 0 || self.reader.segment_path(handle.base).exists();
+        let file = if there { Some(self.reader.open_segment(&handle)?) } else { None };
+        Ok((file, leftovers))
+    }
+
+    /// Removes all batches. The next record gets `offset`, which is also the new log start.
+    ///
+    /// # Errors
+    /// Same as [`Log::truncate_to`].
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), Fault> {
+        self.start_over(&LogStart { offset, ..LogStart::default() })
+    }
+
+    pub(crate) fn start_over(&mut self, start: &LogStart) -> Result<(), Fault> {
+        self.check_not_broken()?;
+        let offset = start.offset;
+        self.lower_high_watermark(offset)?;
+        let shared = Arc::clone(&self.reader.shared);
+        let checkpointing = shared.checkpointing.lock();
+        let _sync = self.reader.syncing.lock();
+        let leftovers = self.leftovers(Some(Offset::MIN), offset)?;
+        self.lower_cleaned(offset)?;
+        // Without `leader-epoch-checkpoint` and the store, a start would expect the log to begin at 0.
+        let mut new = State { epochs_changed: true, ..State::empty(offset, shared.clock.wall().0) };
+        new.snapshots.latest = Some((offset, start.producers.clone()));
+        start.apply_remote(&mut new);
+        let old = self.change_state(checkpointing, true, |_| new)?;
+        self.change_files(|| {
+            self.remove_segments(&old.segments, true)?;
+            leftovers::remove_all(leftovers)?;
+            self.sync_cut(None)?;
+            if offset == 0 {
+                return Ok(());
+            }
+            // An empty file shows where the log begins, even if the store is lost.
+            let handle = Arc::clone(&self.reader.state.read().active().handle);
+            let made = shared.files.get(&handle, true, || self.reader.segment_path(offset));
+            // The store knows the log start too, so the first append can create the file instead.
+            made.map(drop).or_else(Fault::unless_temporary)
+        })
+    }
+
+    /// Lowers the offset up to which the log counts as cleaned, before a truncation to `offset`. New records,
+    /// which are not cleaned, may get the offsets after it.
+    fn lower_cleaned(&self, offset: Offset) -> Result<(), Fault> {
+        let cleaned = &self.reader.cleaned;
+        let before = cleaned.fetch_min(offset, Ordering::Relaxed);
+        if before > offset {
+            let written = self.reader.shared.write_cleaned_if(|_| true);
+            written.inspect_err(|_| cleaned.store(before, Ordering::Relaxed))?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the state by a truncated one, and writes it to the store. Returns the old state.
+    /// `starts_over` is true if all batches go. The caller holds the lock `syncing`. The dir's checkpoint
+    /// lock is released before the first sync, so that the truncations of many logs share their waits.
+    ///
+    /// Restores the old state if the disk is full. A truncation without the store's knowledge would be
+    /// unsafe: the next start could mistake new batches for the truncated ones.
+    fn change_state(
+        &self,
+        checkpointing: MutexGuard<'_, ()>,
+        starts_over: bool,
+        truncate: impl FnOnce(&mut State) -> State,
+    ) -> Result<State, Fault> {
+        let (old, log_start, synced) = {
+            let mut state = self.reader.state.write();
+            let mut new = truncate(&mut state);
+            new.truncations = state.truncations.wrapping_add(1);
+            new.cuts = state.cuts.wrapping_add(1);
+            // After a power cut, a log start beyond the log end would empty the log. So a lower log start
+            // must be synced.
+            let log_start = starts_over || new.log_start < state.log_start;
+            let synced = log_start || state.recovery_point > new.log_end;
+            (std::mem::replace(&mut *state, new), log_start, synced)
+        };
+        if let Err(fault) = checkpoint::store_one(&self.reader, log_start, false) {
+            self.restore_state(old, &fault);
+            return Err(fault);
+        }
+        drop(checkpointing);
+        // A start expects a checkpoint if it finds `leader-epoch-checkpoint`, even after a power cut.
+        if synced || !self.reader.path().join(crate::names::EPOCHS).exists() {
+            let shared = &self.reader.shared;
+            shared.stored_cuts.changed();
+            self.change_files(|| shared.stored_cuts.sync(|| shared.store.sync()))?;
+        }
+        // The store has the epochs, too. So the next checkpoint may write the file instead.
+        if checkpoint::write_epochs(&self.reader).is_err() {
+            self.reader.mark_dirty();
+        }
+        Ok(old)
+    }
+
+    /// Goes back to the `old` state if the store had no room for the new one. Other faults break the log.
+    fn restore_state(&self, mut old: State, fault: &Fault) {
+        self.reader.mark_dirty();
+        let mut state = self.reader.state.write();
+        if fault.is_disk_full() {
+            old.truncations = state.truncations.wrapping_add(1);
+            old.cuts = state.cuts;
+            // The store may have a part of the new state, so the next checkpoint writes everything again.
+            old.stored = None;
+            old.tail.clear();
+            old.snapshots.version = old.snapshots.version.wrapping_add(1);
+            *state = old;
+        } else {
+            state.broken = true;
+        }
+    }
+
+    /// Changes the files after the state has changed. A failure stops all further writes. The files then
+    /// contain batches behind the log end, and a new append would overwrite only the first of them.
+    fn change_files(&self, change: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+        change().inspect_err(|_| self.reader.state.write().broken = true)
+    }
+
+    fn check_not_broken(&self) -> Result<(), Fault> {
+        if self.reader.state.read().broken { Err(Fault::Broken { path: self.reader.path() }) } else { Ok(()) }
+    }
+
+    fn leftovers(&self, last_segment: Option<Offset>, log_end: Offset) -> Result<Vec<PathBuf>, Fault> {
+        let dir = self.reader.path();
+        self.reader.shared.files.with_room(|| leftovers::of_kafka(&dir, last_segment, log_end))
+    }
+
+    /// Removes epochs without records that begin at or after `offset`. Another leader may have written at
+    /// these offsets.
+    fn forget_epochs_from(&self, offset: Offset) {
+        let mut state = self.reader.state.write();
+        if epochs::truncate_from_end(&mut state.epochs, offset) {
+            state.epochs_changed = true;
+            drop(state);
+            self.reader.mark_dirty();
+        }
+    }
+
+    fn remove_segments(&self, dropped: &[Segment], whole_log: bool) -> Result<(), Fault> {
+        for segment in dropped.iter().rev() {
+            segment.handle.close();
+            remove_if_there(&self.reader.segment_path(segment.base))?;
+        }
+        if whole_log || !dropped.is_empty() {
+            self.reader.state.write().names_unsynced = true;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the state after a truncation to `offset`. Takes the cached batches out of `old`.
+fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
+    let mut segments = old.segments[..=cut.segment].to_vec();
+    let active = segments.last_mut().expect("a log has a segment");
+    active.size = cut.position;
+    active.max_timestamp = cut.max_timestamp;
+    if cut.position == 0 {
+        active.first_timestamp = NONE;
+    }
+    let mut tail = std::mem::take(&mut old.tail);
+    while tail.back().is_some_and(|batch| batch.next > offset) {
+        tail.pop_back();
+    }
+    if tail.back().is_some_and(|batch| batch.next != offset) {
+        tail.clear();
+    }
+    let mut epochs = old.epochs.clone();
+    let mut snapshots = old.snapshots.clone();
+    let epochs_changed = epochs::truncate_from_end(&mut epochs, offset);
+    snapshots.truncate(offset);
+    State {
+        log_start: old.log_start.min(offset),
+        remote_start: if old.log_start <= offset { old.remote_start } else { None },
+        log_end: offset,
+        segments,
+        index: cut.index,
+        tail,
+        epochs,
+        epochs_changed: epochs_changed || old.epochs_changed,
+        recovery_point: old.recovery_point.min(offset),
+        unsynced_bytes: old.unsynced_bytes,
+        names_unsynced: old.names_unsynced,
+        truncations: old.truncations,
+        cuts: old.cuts,
+        snapshots,
+        stored: None,
+        broken: false,
+        damage: old.damage.iter().filter(|damage| damage.offsets.end <= offset).cloned().collect(),
+        aborted_end: old.aborted_end.min(offset),
+        closed: None,
+    }
+}
+
+impl LogReader {
+    /// Finds the cut that removes every batch at or after `offset`. `offset` must be greater than the first
+    /// segment's base offset. `interval` is `index.interval.bytes`.
+    fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
+        let place = self.state.read().segment_of(offset);
+        let view = self.state.read().view(place).expect("a log has a segment");
+        let base = view.handle.base;
+        let mut index = self.with_index(&view, Index::clone)?;
+        let mut kept = Segment::new(base, 0);
+        let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
+        let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });
+        index.rewind(entry);
+        kept.size = entry.position.into();
+        kept.max_timestamp = entry.max_before;
+        if floor.is_some() && base + i64::from(entry.relative) < offset {
+            self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
+                let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);
+                Ok((!goes_on || header.next_offset() == offset).then_some(()))
+            })?;
+        }
+        Ok(Cut { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
+    }
+}

@@ -1,0 +1,346 @@
+//! One directory of `log.dirs`: its lock, its identity, its store and its logs.
+//!
+//! [`LogDir`] does the work of Kafka's `LogManager` for a single directory. This file opens the directory,
+//! loads its logs through [`crate::recovery`], and closes it.
+//!
+//! - `logs` creates, renames and removes logs.
+//! - `checkpointing` writes the checkpoints of all changed logs, and Kafka's checkpoint files.
+//! - `reserve` reserves space, so that the store can still write on a full disk.
+//! - `stray` keeps segments in `-stray` directories if they may hold the only copy of their records.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+    },
+};
+
+use ottla_types::{Clock, METADATA_TOPIC, TopicId};
+use parking_lot::Mutex;
+
+use crate::{
+    cache::{pin::Pin, tail::TailCache},
+    config::DirOptions,
+    disk::{
+        background::Background, deleter::Deleter, meta_properties::MetaProperties, parallel::in_parallel,
+        shared_sync::SharedSync, space::space, sync_failure::Witness,
+    },
+    error::Fault,
+    log::{
+        dir_state::{self, CleanedFile},
+        reader::{LogReader, SharedDir},
+    },
+    names::{self, Aside},
+    recovery::{
+        examine::Place,
+        load,
+        loader::{LoadReport, Loader},
+        loss,
+    },
+    segment::{file_cache::Files, write_behind::WriteBehind},
+    store::{
+        Store,
+        clean_shutdown::{self, Beginning, Start},
+        corruption, format,
+    },
+};
+
+pub use self::checkpointing::CheckpointReport;
+
+mod checkpointing;
+mod logs;
+mod reserve;
+pub(crate) mod stray;
+
+/// One directory of `log.dirs`. Clones are cheap. The directory stays locked until the last clone and the
+/// last log are dropped.
+#[derive(Clone, Debug)]
+pub struct LogDir {
+    pub(crate) shared: Arc<SharedDir>,
+}
+
+impl LogDir {
+    /// Opens a formatted directory and locks it against other processes of Ottla and Kafka.
+    ///
+    /// # Errors
+    /// [`Fault::NotFormatted`], [`Fault::Locked`], an error of [`check_format`](crate::check_format), or
+    /// another [`Fault`] if the disk fails.
+    pub fn open(path: impl Into<PathBuf>, options: DirOptions, clock: Arc<dyn Clock>) -> Result<Self, Fault> {
+        let path = path.into();
+        let meta = MetaProperties::read(&path)?.ok_or_else(|| Fault::NotFormatted { path: path.clone() })?;
+        let lock = clean_shutdown::lock(&path)?;
+        format::check_format(&path)?;
+        reserve::free(&path)?;
+        let store = corruption::open_or_replace(&path, clock.wall().0)?;
+        let Beginning { start, broker_epoch } = clean_shutdown::begin(&path, &store)?;
+        format::record(&path);
+        let losses = loss::read_all(&store)?;
+        let texts = dir_state::read_texts(&path)?;
+        let shared = SharedDir {
+            cleaned_file: Mutex::new(CleanedFile {
+                names: texts.cleaned.keys().cloned().collect(),
+                outdated: false,
+            }),
+            texts,
+            path,
+            meta,
+            store,
+            background: Background::new(Arc::clone(&clock)),
+            clock,
+            flushes: options.flushes,
+            verify_interval: options.verify_interval,
+            files: Files::new(options.max_open_files),
+            tail: TailCache::new(options.tail_bytes),
+            read_ahead: options.read_ahead,
+            write_behind: WriteBehind::default(),
+            reads_once: AtomicBool::new(true),
+            direct: AtomicBool::new(true),
+            dirty: Mutex::default(),
+            checkpointing: Mutex::default(),
+            start,
+            losses,
+            recovery_threads: AtomicUsize::new(options.recovery_threads),
+            previous_broker_epoch: broker_epoch,
+            logs: Mutex::default(),
+            sealed: Mutex::default(),
+            unsynced: Mutex::new(true),
+            deleter: Deleter::default(),
+            names: AtomicU32::new(0),
+            log_names: SharedSync::default(),
+            stored_cuts: SharedSync::default(),
+            high_watermarks_file: dir_state::HighWatermarksFile::default(),
+            witness: Witness::new(lock, start == Start::ForeignUnclean),
+        };
+        let dir = Self { shared: Arc::new(shared) };
+        dir.reserve_for_stop();
+        Ok(dir)
+    }
+
+    /// Returns the directory's path.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.shared.path
+    }
+
+    /// Returns the segments whose write-back has not started yet.
+    #[must_use]
+    pub fn write_behind(&self) -> &WriteBehind {
+        &self.shared.write_behind
+    }
+
+    /// Returns the background work on the directory's disk.
+    #[must_use]
+    pub fn background(&self) -> &Background {
+        &self.shared.background
+    }
+
+    /// Returns the size of the directory's volume and its free space, both in bytes.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn space(&self) -> Result<(u64, u64), Fault> {
+        space(self.path())
+    }
+
+    /// Writes and syncs one byte. The call takes as long as the disk hangs. Errors show in other operations,
+    /// too.
+    pub fn probe(&self) {
+        self.shared.witness.probe();
+    }
+
+    /// Returns the identity that was written when the directory was formatted.
+    #[must_use]
+    pub fn meta(&self) -> &MetaProperties {
+        &self.shared.meta
+    }
+
+    /// Returns the RocksDB database of the directory. In the metadata log dir, its column family
+    /// [`Family::Raft`](crate::Family::Raft) holds raft's log.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.shared.store
+    }
+
+    /// True if the last broker that used the directory, Ottla or Kafka, shut down cleanly.
+    #[must_use]
+    pub fn was_clean(&self) -> bool {
+        matches!(self.shared.start, Start::Clean | Start::ForeignClean)
+    }
+
+    /// Returns the broker epoch from the last clean shutdown (KIP-966), or `None` if the last run did not end
+    /// cleanly.
+    #[must_use]
+    pub fn previous_broker_epoch(&self) -> Option<i64> {
+        self.shared.previous_broker_epoch
+    }
+
+    /// Returns the number of threads on which a job for many logs may wait for the disk. See
+    /// [`in_parallel`](crate::in_parallel).
+    #[must_use]
+    pub fn max_threads(&self) -> usize {
+        self.shared.files.max_threads()
+    }
+
+    /// Returns the clock that the directory was opened with.
+    #[must_use]
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.shared.clock
+    }
+
+    /// Sets the number of threads for [`load`](Self::load). With 0, it follows the number of logs.
+    pub fn set_recovery_threads(&self, threads: usize) {
+        self.shared.recovery_threads.store(threads, Ordering::Relaxed);
+    }
+
+    /// Opens every log except the metadata log, on several threads, and passes each to `loader`. Directories
+    /// of removed logs are deleted in the background. Directories without records, left by an interrupted
+    /// creation, are removed. Files and other directories are ignored, such as those that end in `-stray`.
+    ///
+    /// # Errors
+    /// The first [`Fault`]. The log dir cannot be used afterwards.
+    pub fn load(&self, loader: &dyn Loader) -> Result<LoadReport, Fault> {
+        let mut places = Vec::new();
+        let path = &self.shared.path;
+        for entry in fs::read_dir(path).map_err(Fault::io("list", path))? {
+            let entry = entry.map_err(Fault::io("list", path))?;
+            let name = entry.file_name();
+            let Some(name) = name.to_str() else { continue };
+            if !is_dir(&entry) {
+                continue;
+            }
+            if names::parse_deleted(name).is_some() {
+                self.shared.deleter.delete(path.join(name), Vec::new());
+                continue;
+            }
+            let partition = names::parse_partition(name).filter(|partition| partition.to_string() == name);
+            let place = match (partition, names::parse_future(name)) {
+                (Some(partition), _) => Place { partition, future: None },
+                (None, Some(partition)) => Place { partition, future: Some(name.to_owned()) },
+                (None, None) if name.ends_with(names::DELETED) => {
+                    let path = path.join(name);
+                    tracing::warn!(path = %path.display(), "ignoring a directory that is not a removed log");
+                    continue;
+                }
+                (None, None) => continue,
+            };
+            if &*place.partition.topic != METADATA_TOPIC {
+                places.push(place);
+            }
+        }
+        self.drop_second_copies(&mut places)?;
+        let threads = self.shared.recovery_threads.load(Ordering::Relaxed);
+        let report = load::load_all(&self.shared, &places, loader, threads)?;
+        self.shared.witness.verified();
+        // An emptied directory looks like an interrupted creation, and is removed.
+        let is_loaded =
+            |place: &&Place| self.shared.is_known(&place.partition) || place.path(&self.shared).exists();
+        let present = places.iter().filter(is_loaded).map(|place| &place.partition).collect();
+        loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
+        if !self.shared.start.ours() {
+            // Without checkpoints, the next start could not tell the gaps of compaction from lost records.
+            self.checkpoint().map(drop).or_else(Fault::unless_temporary)?;
+        }
+        self.write_cleaned_offsets()?;
+        self.shared.correct_loaded_high_watermarks()?;
+        Ok(report)
+    }
+
+    /// Removes second copies of a partition. The store has one set of entries per partition, so it can serve
+    /// only one copy.
+    fn drop_second_copies(&self, places: &mut Vec<Place>) -> Result<(), Fault> {
+        places.sort_by(|a, b| (&a.partition, &a.future).cmp(&(&b.partition, &b.future)));
+        let mut kept: Vec<Place> = Vec::with_capacity(places.len());
+        for place in places.drain(..) {
+            match (kept.last(), &place.future) {
+                (Some(first), Some(future)) if first.partition == place.partition => {
+                    let from = self.shared.path.join(future);
+                    tracing::warn!(path = %from.display(), "removing a second copy of the partition in this log dir");
+                    let unique = self.shared.unique(TopicId::ZERO);
+                    let to = self.shared.path.join(names::aside(&place.partition, unique, Aside::Delete));
+                    fs::rename(&from, &to).map_err(Fault::io("rename", &from))?;
+                    self.shared.deleter.delete(to, Vec::new());
+                }
+                _ => kept.push(place),
+            }
+        }
+        *places = kept;
+        Ok(())
+    }
+
+    /// Creates a pin for a network buffer of `bytes` bytes. Pass it to
+    /// [`Log::append_pinned`](crate::Log::append_pinned) with the batches that are slices of the buffer. The
+    /// tail cache then counts the buffer once for all its slices.
+    #[must_use]
+    pub fn pin(&self, bytes: usize) -> Pin {
+        self.shared.tail.pin(bytes)
+    }
+
+    /// Returns the bytes that the tail cache keeps in memory.
+    #[must_use]
+    pub fn tail_bytes(&self) -> usize {
+        self.shared.tail.used()
+    }
+
+    /// Restores the marker of the last clean shutdown. Call this if the broker does not start after all, and
+    /// has loaded no partition yet. Otherwise the next start would run a recovery.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails.
+    pub fn restore_marker(&self) -> Result<(), Fault> {
+        let SharedDir { path, store, start, previous_broker_epoch, .. } = &*self.shared;
+        let epoch = previous_broker_epoch.unwrap_or(-1);
+        match start {
+            Start::Clean => clean_shutdown::end(path, store, epoch),
+            Start::ForeignClean => clean_shutdown::mark(path, epoch).map(drop),
+            Start::Killed | Start::ForeignUnclean => Ok(()),
+        }
+    }
+
+    /// Syncs all open logs. They share their waits for the disk. Call it before many logs are closed, because
+    /// [`Log::close`](crate::Log::close) syncs each log by itself.
+    ///
+    /// # Errors
+    /// The first [`Fault`]. The other logs are still synced.
+    pub fn sync_logs(&self) -> Result<(), Fault> {
+        let mut logs = self.open_logs();
+        logs.retain(|log| log.recovery_point() < log.log_end());
+        in_parallel(logs, self.max_threads(), |log| log.sync_up_to(log.log_end()).map(drop))
+            .into_iter()
+            .collect()
+    }
+
+    fn open_logs(&self) -> Vec<Arc<LogReader>> {
+        self.shared.logs.lock().values().filter_map(|registered| registered.reader.upgrade()).collect()
+    }
+
+    /// Writes the marker of a clean shutdown, for this broker and for Kafka. The caller should have closed
+    /// every log; open logs are synced here. The directory stays locked until the last clone is dropped.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails. The next start then runs a recovery.
+    pub fn close(self, broker_epoch: i64) -> Result<(), Fault> {
+        self.make_room_for_stop()?;
+        self.sync_logs()?;
+        self.open_logs().iter().for_each(LogReader::mark_dirty);
+        self.checkpoint()?;
+        self.write_kafka_checkpoints()?;
+        self.shared.deleter.finish();
+        clean_shutdown::end(&self.shared.path, &self.shared.store, broker_epoch)?;
+        self.shared.store.quiesce();
+        // Other programs may fill the disk before the next start. The stop is clean without the reserve, too.
+        drop(self.allocate_reserve());
+        Ok(())
+    }
+}
+
+/// True for directories and for links to them. A link to nowhere counts, too: its log may be on a disk that
+/// is not mounted, and must not be replaced by an empty one.
+fn is_dir(entry: &fs::DirEntry) -> bool {
+    match entry.file_type() {
+        Ok(kind) if kind.is_symlink() => !fs::metadata(entry.path()).is_ok_and(|target| !target.is_dir()),
+        Ok(kind) => kind.is_dir(),
+        Err(_) => true,
+    }
+}

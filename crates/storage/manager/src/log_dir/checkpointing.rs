@@ -1,0 +1,141 @@
+//! Checkpoints: write changes to the store, and offsets to Kafka's text files.
+
+use std::sync::{Arc, Weak};
+
+use super::LogDir;
+use crate::{
+    disk::parallel::in_parallel,
+    error::Fault,
+    log::{checkpoint, reader::LogReader},
+    names,
+};
+
+/// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the
+/// reserve.
+const STEP: usize = 1 << 20;
+
+/// Writes one of Kafka's checkpoint files.
+type WriteFile<'a> = dyn Fn() -> Result<(), Fault> + Sync + 'a;
+
+/// Amount of data that a checkpoint wrote.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CheckpointReport {
+    /// Number of changed logs.
+    pub logs: usize,
+    /// Bytes written to the store.
+    pub bytes: usize,
+}
+
+impl LogDir {
+    /// Returns the logs that changed since the last checkpoint. Their owners may set producer snapshots
+    /// before they call [`LogDir::checkpoint`].
+    #[must_use]
+    pub fn dirty(&self) -> Vec<Arc<LogReader>> {
+        self.shared.dirty.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Writes the changes of all logs to the store, in batches of 1 MiB: recovery points, new index entries
+    /// and producer snapshots. Unchanged logs cost nothing. After a crash, a start verifies only the batches
+    /// behind these recovery points. Logs with many producers keep their old checkpoints while the disk is
+    /// full.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
+    /// then writes the missing changes.
+    pub fn checkpoint(&self) -> Result<CheckpointReport, Fault> {
+        let _one_at_a_time = self.shared.checkpointing.lock();
+        let dirty: Vec<Arc<LogReader>> =
+            std::mem::take(&mut *self.shared.dirty.lock()).iter().filter_map(Weak::upgrade).collect();
+        let mut report = CheckpointReport::default();
+        let mut left = &dirty[..];
+        let mut done = Ok(());
+        while !left.is_empty() {
+            let mut changes = self.shared.store.changes();
+            let mut described = Vec::new();
+            let before = left;
+            while let Some(reader) = left.split_off_first() {
+                reader.clear_dirty();
+                let state = reader.state.read();
+                if !self.shared.has_room_for_producers(state.snapshots.unstored_bytes()) {
+                    reader.mark_dirty();
+                } else if !reader.is_removed() && state.closed.is_none() {
+                    described.push((reader, checkpoint::describe(reader, &state, &mut changes)));
+                }
+                if changes.size_in_bytes() >= STEP {
+                    break;
+                }
+            }
+            report.logs += described.len();
+            report.bytes += changes.size_in_bytes();
+            // A start expects a checkpoint if it finds `leader-epoch-checkpoint`, even after a power cut.
+            let has_new_epochs = described.iter().any(|(reader, _)| reader.state.read().epochs_changed);
+            if let Err(fault) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
+                for reader in before {
+                    reader.clear_dirty();
+                    reader.mark_dirty();
+                }
+                return Err(fault);
+            }
+            let mut with_new_epochs = Vec::new();
+            for (reader, written) in described {
+                checkpoint::written(reader, written);
+                with_new_epochs.extend(reader.state.read().epochs_changed.then_some(reader));
+            }
+            // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
+            // written now.
+            done = done.and(self.write_epochs(with_new_epochs));
+        }
+        done.map(|()| report)
+    }
+
+    /// Writes `leader-epoch-checkpoint` of each log. Only logs with remote records wait for a sync, so only
+    /// they get threads.
+    fn write_epochs(&self, logs: Vec<&Arc<LogReader>>) -> Result<(), Fault> {
+        let tiered = logs.iter().filter(|log| log.state.read().remote_start.is_some()).count();
+        let write = |log: &Arc<LogReader>| checkpoint::write_epochs(log).inspect_err(|_| log.mark_dirty());
+        in_parallel(logs, tiered.min(self.max_threads()), write).into_iter().collect()
+    }
+
+    /// Syncs the changes of [`Log::advance_log_start`](crate::Log::advance_log_start). One sync serves all
+    /// logs. Costs nothing without such changes.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn sync_store(&self) -> Result<(), Fault> {
+        self.shared.sync_store()
+    }
+
+    /// Writes Kafka's own checkpoint files: recovery points, log start offsets and high watermarks. Kafka
+    /// does so once a minute (`log.flush.offset.checkpoint.interval.ms` and similar settings). A Kafka broker
+    /// reads these files when it takes over the directory. Ottla reads the high watermarks at every start,
+    /// and the other offsets if its store is lost.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn write_kafka_checkpoints(&self) -> Result<(), Fault> {
+        let shared = &self.shared;
+        let lines = shared.lines();
+        let recovery_points =
+            || shared.write_text(names::RECOVERY_POINTS, &lines, &|it| Some(it.recovery_point));
+        let log_starts = || shared.write_text(names::LOG_STARTS, &lines, &|it| it.log_start);
+        let high_watermarks = || shared.write_high_watermarks();
+        let files: Vec<&WriteFile<'_>> = vec![&recovery_points, &log_starts, &high_watermarks];
+        in_parallel(files, self.max_threads(), |write| write()).into_iter().collect::<Result<(), Fault>>()?;
+        self.write_cleaned_offsets()
+    }
+
+    /// True if a stored high watermark may be too high until [`LogDir::write_kafka_checkpoints`].
+    #[must_use]
+    pub fn has_lowered_high_watermarks(&self) -> bool {
+        !self.shared.high_watermarks_file.too_high.lock().is_empty()
+    }
+
+    /// Writes Kafka's `cleaner-offset-checkpoint`, the offset up to which each log is cleaned, if the file is
+    /// out of date. After a crash, logs are cleaned again from the offsets in the file.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn write_cleaned_offsets(&self) -> Result<(), Fault> {
+        self.shared.write_cleaned_if(|file| file.outdated)
+    }
+}

@@ -1,0 +1,357 @@
+//! Creates, renames and removes logs.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use ottla_types::{TopicId, TopicPartition};
+
+use super::LogDir;
+use crate::{
+    config::LogConfig,
+    disk::{gradual_delete::OpenFiles, text},
+    error::Fault,
+    log::{Log, state::State},
+    names::{self, Aside},
+    recovery::{
+        examine::Place,
+        load,
+        loader::{LoadReport, PartitionLoader},
+    },
+    segment::leftovers,
+};
+
+impl LogDir {
+    /// Opens one log, or creates it if it does not exist. The metadata log is opened this way. `loader`
+    /// receives the log before the call returns.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn open_log(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        loader: Box<dyn PartitionLoader>,
+    ) -> Result<LoadReport, Fault> {
+        if self.shared.path.join(partition.to_string()).is_dir() {
+            load::load_one(&self.shared, &Place::of(partition), loader, topic_id)
+        } else {
+            let config = loader.config();
+            loader.done(self.create_log(partition, topic_id, config)?);
+            Ok(LoadReport { logs: 1, ..LoadReport::default() })
+        }
+    }
+
+    /// Creates a log: a directory with its `partition.metadata`. The first sync of the log syncs both, and
+    /// the first append creates the first segment. The directory of an interrupted creation is reused.
+    ///
+    /// # Errors
+    /// [`Fault::Exists`] if the partition has a log, or if a file has its name; another [`Fault`] if the disk
+    /// fails.
+    pub fn create_log(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+    ) -> Result<Log, Fault> {
+        let path = self.shared.path.join(partition.to_string());
+        match fs::create_dir(&path) {
+            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => {
+                if !path.is_dir() {
+                    return Err(Fault::Exists { path });
+                }
+                if load::read_topic_id(&self.shared, &Place::of(partition))?.is_some() {
+                    return Err(Fault::Exists { path });
+                }
+                leftovers::clear(&path)?;
+            }
+            created => created.map_err(Fault::io("create", &path))?,
+        }
+        self.begin_log(&path, partition, topic_id, config, None)
+    }
+
+    /// Creates a future log: a copy that will replace the partition's log in another log dir.
+    /// [`promote`](Self::promote) completes the replacement. The directory's name is the same as in Kafka.
+    ///
+    /// # Errors
+    /// [`Fault::Exists`] if the partition has a log in this dir; another [`Fault`] if the disk fails.
+    pub fn create_future(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+    ) -> Result<Log, Fault> {
+        let own = self.shared.path.join(partition.to_string());
+        if self.shared.is_open(partition) || own.exists() {
+            return Err(Fault::Exists { path: own });
+        }
+        let future = names::future(partition, self.shared.unique(topic_id));
+        let path = self.shared.path.join(&future);
+        fs::create_dir(&path).map_err(Fault::io("create", &path))?;
+        self.begin_log(&path, partition, topic_id, config, Some(future))
+    }
+
+    /// Creates the log in the empty directory `path`. Removes the directory if that fails.
+    fn begin_log(
+        &self,
+        path: &Path,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+        future: Option<String>,
+    ) -> Result<Log, Fault> {
+        let file = path.join(names::PARTITION_METADATA);
+        let text = text::partition_metadata_text(topic_id);
+        let prepared = self
+            .shared
+            .forget_previous(partition)
+            .and_then(|()| self.shared.files.with_room(|| text::replace(&file, text.as_bytes(), false)));
+        prepared.inspect_err(|_| {
+            // If the removal fails, too, the next creation or the next start removes the directory.
+            let _ = leftovers::clear(path);
+            let _ = fs::remove_dir(path);
+        })?;
+        let state = State::empty(0, self.shared.clock.wall().0);
+        let log = Log::new(&self.shared, partition, topic_id, state, future, config);
+        log.reader().mark_dirty();
+        Ok(log)
+    }
+
+    /// Turns a log of [`create_future`](Self::create_future) into the partition's own log: renames its
+    /// directory and syncs the name. Sync the log's content first.
+    ///
+    /// # Errors
+    /// [`Fault::Exists`] if the partition has a log in this dir; another [`Fault`] if the disk fails.
+    pub fn promote(&self, log: &Log) -> Result<(), Fault> {
+        let reader = log.reader();
+        let _checkpoint = self.shared.checkpointing.lock();
+        let _sync = reader.syncing.lock();
+        if !reader.is_future() {
+            return Ok(());
+        }
+        self.shared.sync_store()?;
+        let from = reader.path();
+        let to = self.shared.path.join(reader.partition().to_string());
+        if to.exists() {
+            return Err(Fault::Exists { path: to });
+        }
+        fs::rename(&from, &to).map_err(Fault::io("rename", &from))?;
+        if let Err(fault) = text::sync_path(&self.shared.path) {
+            // Revert the rename, because the partition's own log is still in the other dir.
+            let _ = fs::rename(&to, &from);
+            return Err(fault);
+        }
+        reader.set_promoted();
+        reader.mark_dirty();
+        Ok(())
+    }
+
+    /// Removes a log. Its directory is renamed at once, so that a new log can use the name, and deleted in
+    /// the background. Readers that still use its files can finish.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails.
+    pub fn remove_log(&self, log: Log) -> Result<(), Fault> {
+        let (to, read) = self.set_aside(&log, Aside::Delete)?;
+        self.shared.deleter.delete(to, read);
+        Ok(())
+    }
+
+    /// Syncs a log, renames its directory and syncs the new name. A copy in another dir can then replace the
+    /// log. Returns the new path. The next start deletes a directory with this name. The log counts as
+    /// removed until [`put_back`](Self::put_back).
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails. The directory then keeps its old name, unless reverting the rename fails
+    /// too.
+    pub fn put_aside(&self, log: &Log) -> Result<PathBuf, Fault> {
+        let reader = log.reader();
+        // Acknowledgements may wait for a sync, which would fail after the rename. An error does not matter,
+        // because the copy is complete.
+        let _ = reader.sync_up_to(reader.log_end());
+        let _checkpoint = self.shared.checkpointing.lock();
+        let _sync = reader.syncing.lock();
+        let name = names::aside(reader.partition(), self.shared.unique(reader.topic_id()), Aside::Delete);
+        let from = reader.path();
+        let to = self.shared.path.join(name);
+        reader.set_removed(true);
+        let renamed = fs::rename(&from, &to).map_err(Fault::io("rename", &from));
+        if let Err(fault) = renamed.and_then(|()| text::sync_path(&self.shared.path)) {
+            let _ = fs::rename(&to, &from);
+            reader.set_removed(false);
+            return Err(fault);
+        }
+        Ok(to)
+    }
+
+    /// Reverts [`put_aside`](Self::put_aside) if the replacement failed.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn put_back(&self, log: &Log, aside: &Path) -> Result<(), Fault> {
+        let reader = log.reader();
+        fs::rename(aside, reader.path()).map_err(Fault::io("rename", aside))?;
+        reader.set_removed(false);
+        text::sync_path(&self.shared.path)
+    }
+
+    /// Removes a log after [`put_aside`](Self::put_aside): deletes its entries in the store at once, and its
+    /// directory in the background. Readers that still use its files can finish.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn remove_aside(&self, log: Log, aside: PathBuf) -> Result<(), Fault> {
+        let reader = log.reader();
+        let _checkpoint = self.shared.checkpointing.lock();
+        let _sync = reader.syncing.lock();
+        self.shared.deleter.delete(aside, reader.remove());
+        self.shared.forget(&reader)
+    }
+
+    /// Sets aside a log that is not in the cluster metadata, as Kafka does. Its directory is renamed to
+    /// `<topic>-<partition>.<unique>-stray` and keeps its content. The broker ignores this directory when it
+    /// starts. Returns the new path.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk or the store fails.
+    pub fn stray_log(&self, log: Log) -> Result<PathBuf, Fault> {
+        self.set_aside(&log, Aside::Stray).map(|(path, _)| path)
+    }
+
+    /// Renames a log's directory. Returns the new path, and the files that readers have not finished with.
+    fn set_aside(&self, log: &Log, why: Aside) -> Result<(PathBuf, OpenFiles), Fault> {
+        let reader = log.reader();
+        let partition = reader.partition();
+        let _checkpoint = self.shared.checkpointing.lock();
+        let _sync = reader.syncing.lock();
+        let to = self.shared.path.join(names::aside(partition, self.shared.unique(reader.topic_id()), why));
+        let from = reader.path();
+        // Mark the log before the rename, because other threads may open its files by name.
+        reader.set_removed(true);
+        if let Err(error) = fs::rename(&from, &to) {
+            reader.set_removed(false);
+            return Err(Fault::io("rename", &from)(error));
+        }
+        let read = reader.remove();
+        self.shared.forget(&reader)?;
+        Ok((to, read))
+    }
+
+    /// Deletes the store's entries of a missing log, so that later starts do not report it. Does nothing if
+    /// the partition has a new log in this dir.
+    ///
+    /// # Errors
+    /// [`Fault`] if the store fails.
+    pub fn forget_missing(&self, partition: &TopicPartition) -> Result<(), Fault> {
+        self.shared.forget_closed(partition)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use ottla_records::{Batch, BatchBuilder, Stamped};
+    use ottla_types::SystemClock;
+
+    use super::*;
+    use crate::{DirOptions, Family, MetaProperties};
+
+    fn open() -> (tempfile::TempDir, LogDir) {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let meta = MetaProperties { cluster_id: "c".into(), node_id: 1, directory_id: None };
+        meta.format(temporary.path()).expect("formats");
+        let clock = Arc::new(SystemClock::new());
+        let dir = LogDir::open(temporary.path(), DirOptions::default(), clock).expect("opens");
+        (temporary, dir)
+    }
+
+    fn batch() -> Stamped {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(1, None, Some(b"value"), &[]);
+        let built: Bytes = builder.build();
+        Batch::parse(&built, 0).expect("it was just built").stamp(0, 0)
+    }
+
+    /// Without the sync, a power cut could restore the store's entries of a removed log. A new log with the
+    /// same name would then use these entries.
+    #[test]
+    fn syncs_store_deletions_before_a_name_is_reused() {
+        let (temporary, dir) = open();
+        let id = TopicId::METADATA;
+        let name = |n| TopicPartition::new("t", n);
+        let syncs_of = |work: &mut dyn FnMut() -> Result<Log, Fault>| {
+            let before = dir.store().syncs();
+            let log = work().expect("creates");
+            (dir.store().syncs() - before, log)
+        };
+        let create = |n| syncs_of(&mut || dir.create_log(&name(n), id, Arc::default()));
+        let create_future = |n| syncs_of(&mut || dir.create_future(&name(n), id, Arc::default()));
+
+        let (syncs, first) = create(0);
+        assert_eq!(syncs, 1, "a killed broker may have left unsynced deletions");
+        let (syncs, second) = create(1);
+        assert_eq!(syncs, 0, "the store has no entries of this log");
+        dir.checkpoint().expect("checkpoints");
+
+        dir.remove_log(first).expect("removes");
+        dir.remove_log(second).expect("removes");
+        let (syncs, first) = create(0);
+        assert_eq!(syncs, 1);
+        assert_eq!(create(1).0, 0, "one sync covers both logs");
+
+        // A move to another dir and back needs a sync, too.
+        dir.checkpoint().expect("checkpoints");
+        let aside = dir.put_aside(&first).expect("renames");
+        dir.remove_aside(first, aside).expect("removes");
+        let (syncs, first) = create_future(0);
+        assert_eq!(syncs, 1);
+        dir.remove_log(first).expect("removes");
+
+        // Reusing the directory of an interrupted creation needs a sync.
+        fs::create_dir(temporary.path().join("t-0")).expect("creates");
+        assert_eq!(create(0).0, 1);
+
+        // Replacing a damaged copy that was set aside needs a sync, too.
+        dir.shared.forget_checkpoint(&name(2)).expect("forgets");
+        assert_eq!([create_future(2).0, create_future(3).0], [1, 0]);
+    }
+
+    /// The copy of a deleted topic may be in the dir that the new topic uses.
+    #[test]
+    fn keeps_entries_of_new_log_when_old_copy_is_removed() {
+        let (temporary, dir) = open();
+        let name = TopicPartition::new("t", 0);
+        let copy = dir.create_future(&name, TopicId::ZERO, Arc::default()).expect("creates");
+        let mut log = dir.create_log(&name, TopicId::METADATA, Arc::default()).expect("creates");
+        log.append(&[batch()]).expect("appends");
+        log.set_high_watermark(1);
+        dir.checkpoint().expect("checkpoints");
+        dir.remove_log(copy).expect("removes");
+        dir.write_kafka_checkpoints().expect("writes");
+        let text = fs::read_to_string(temporary.path().join(names::HIGH_WATERMARKS)).expect("reads");
+        assert_eq!(text, "0\n1\nt 0 1\n");
+        let checkpoint = dir.store().get(Family::Index, &names::checkpoint_key(&name)).expect("reads");
+        assert!(checkpoint.is_some());
+    }
+
+    #[test]
+    fn syncs_log_starts_of_many_logs_once() {
+        let (_temporary, dir) = open();
+        let mut logs = [0, 1, 2].map(|number| {
+            let name = TopicPartition::new("t", number);
+            let mut log = dir.create_log(&name, TopicId::METADATA, Arc::default()).expect("creates");
+            log.append(&[batch()]).expect("appends");
+            log.roll().expect("rolls");
+            log
+        });
+        let before = dir.store().syncs();
+        logs.iter_mut().for_each(|log| log.advance_log_start(1, b"").expect("moves"));
+        assert_eq!(dir.store().syncs() - before, 0);
+        for log in &mut logs {
+            assert_eq!(log.delete_below_start().expect("deletes").segments, 1);
+        }
+        assert_eq!(dir.store().syncs() - before, 1);
+    }
+}

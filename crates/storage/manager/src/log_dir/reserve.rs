@@ -1,0 +1,133 @@
+//! Disk space that each log dir reserves for the store.
+//!
+//! A deletion frees space, but it first writes the new log start to the store. So the store must be able to
+//! write on a full disk. A file without content reserves the space, and is removed when the disk is full.
+//!
+//! A start creates files, so a few empty files also reserve inodes. Only a start removes them, because new
+//! segments would take their inodes.
+//!
+//! A clean stop writes small files. The freed reserve may be used up by then, so the stop has its own.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use rustix::{fs::FallocateFlags, io::Errno};
+
+use super::LogDir;
+use crate::{
+    disk::{gradual_delete::remove_if_there, space::reserve_of},
+    error::Fault,
+    names,
+};
+
+/// Name of the file in the store's directory. RocksDB ignores the file.
+const FILE: &str = "reserve";
+/// Number of reserved inodes.
+const INODES: u64 = 8;
+/// The reserve for a stop has the size of the store's reserve, divided by this number.
+const STOP_FRACTION: u64 = 16;
+
+impl LogDir {
+    /// Returns the size of the reserve in bytes.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn reserve_size(&self) -> Result<u64, Fault> {
+        Ok(reserve_of(self.space()?.0))
+    }
+
+    /// Returns the number of free inodes of the volume. `None` if the file system has no fixed number.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn free_inodes(&self) -> Result<Option<u64>, Fault> {
+        let path = self.path();
+        let found = rustix::fs::statvfs(path).map_err(Fault::os("read the free inodes of", path))?;
+        Ok((found.f_files > 0).then_some(found.f_favail))
+    }
+
+    /// Reserves the disk space, once the disk has room. Reserves nothing if the file system cannot do so.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk is full or fails.
+    pub fn fill_reserve(&self) -> Result<(), Fault> {
+        self.allocate_reserve()?;
+        self.shared.deleter.set_disk_full(false);
+        self.shared.store.resume_compactions()
+    }
+
+    pub(super) fn allocate_reserve(&self) -> Result<(), Fault> {
+        let path = path(self.path());
+        let size = self.reserve_size()?;
+        let reserved = self.shared.files.with_room(|| {
+            let file = fs::File::create(&path).map_err(Fault::io("create", &path))?;
+            match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+                reserved => reserved.map_err(|errno| Fault::os("reserve space for", &path)(errno)),
+            }
+        });
+        // An incomplete reserve is useless, so remove it.
+        reserved.inspect_err(|_| drop(fs::remove_file(&path)))?;
+        self.reserve_inodes();
+        Ok(())
+    }
+
+    /// Reserves inodes for the next start, if the volume has a fixed number and can spare them.
+    fn reserve_inodes(&self) {
+        if self.free_inodes().is_ok_and(|free| free.is_some_and(|free| free > INODES)) {
+            // The broker also works without them.
+            inode_paths(self.path()).for_each(|path| drop(fs::File::create_new(path)));
+        }
+    }
+
+    /// Frees the reserved disk space, because the disk is full. Removed logs are then deleted as fast as
+    /// possible, until [`fill_reserve`](Self::fill_reserve).
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn free_reserve(&self) -> Result<(), Fault> {
+        self.shared.deleter.set_disk_full(true);
+        remove_if_there(&path(self.path()))
+    }
+
+    /// Reserves space for a clean stop, if as much stays free for the start. The start goes on otherwise.
+    pub(super) fn reserve_for_stop(&self) {
+        if let (Ok(size), Ok(file)) = (self.reserve_size(), empty_stop_reserve(self.path())) {
+            let size = size / STOP_FRACTION;
+            let fits = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, 2 * size).is_ok();
+            drop(file.set_len(if fits { size } else { 0 }));
+        }
+    }
+
+    /// Frees all reserved disk space, before the logs are closed.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails, or is still too full for the store.
+    pub fn make_room_for_stop(&self) -> Result<(), Fault> {
+        drop(empty_stop_reserve(self.path()));
+        self.free_reserve()?;
+        // The stop cannot wait for more room.
+        self.shared.store.reopen_if_needed(0)
+    }
+}
+
+/// Frees the reserved space and inodes of the log dir `dir`, before its store is opened.
+pub(crate) fn free(dir: &Path) -> Result<(), Fault> {
+    drop(empty_stop_reserve(dir));
+    inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove_if_there(&path))
+}
+
+/// Empties the file instead of removing it, so the next start needs no inode for it.
+fn empty_stop_reserve(dir: &Path) -> std::io::Result<fs::File> {
+    fs::File::create(path(dir).with_extension("stop"))
+}
+
+fn path(dir: &Path) -> PathBuf {
+    dir.join(names::STORE).join(FILE)
+}
+
+fn inode_paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    (0..INODES).map(|number| path(dir).with_extension(number.to_string()))
+}

@@ -1,0 +1,154 @@
+//! Keeps segments that may have the only copy of their records in `-stray` directories, which no start
+//! deletes.
+
+use std::{
+    fs,
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use ottla_storage_core::{EpochEnd, recovery::Loss};
+use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
+
+use crate::{
+    disk::{gradual_delete::remove_if_there, space::check_room, text},
+    error::Fault,
+    log::Log,
+    log_dir::LogDir,
+    names::{self, Aside},
+    segment::survey::list_segments,
+};
+
+/// The file that marks a directory as an [`OldLog`]: topic id, partition, last leader epoch and log end.
+const REFILL: &str = "refill";
+
+/// The files of a log that a refill is replacing.
+#[derive(Debug)]
+pub struct OldLog {
+    /// The `-stray` directory.
+    pub path: PathBuf,
+    /// The partition.
+    pub id: TopicPartitionId,
+    /// The epoch of the last batch, and the offset after it.
+    pub end: EpochEnd,
+}
+
+impl OldLog {
+    fn read(path: PathBuf) -> Option<Self> {
+        let note = fs::read_to_string(path.join(REFILL)).ok()?;
+        let [topic, partition, epoch, end] = note.split_whitespace().collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let id =
+            TopicPartitionId { topic: topic.parse::<TopicId>().ok()?, partition: partition.parse().ok()? };
+        Some(Self { path, id, end: EpochEnd { epoch: epoch.parse().ok()?, end_offset: end.parse().ok()? } })
+    }
+
+    /// Leaves the directory to the operator.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn keep(&self) -> Result<(), Fault> {
+        remove_if_there(&self.path.join(REFILL))
+    }
+}
+
+impl LogDir {
+    /// Returns the logs that [`Log::set_aside`] has left in this run or an earlier one.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn old_logs(&self) -> Result<Vec<OldLog>, Fault> {
+        let entries = fs::read_dir(self.path()).map_err(Fault::io("list", self.path()))?.flatten();
+        let strays = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray"));
+        Ok(strays.filter_map(|entry| OldLog::read(entry.path())).collect())
+    }
+
+    /// Deletes an old log in the background.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails.
+    pub fn delete_old_log(&self, old: &OldLog) -> Result<(), Fault> {
+        // With this ending, the next start finishes an interrupted deletion.
+        let name = TopicPartition::new("refilled", old.id.partition);
+        let to = self.path().join(names::aside(&name, self.shared.unique(old.id.topic), Aside::Delete));
+        fs::rename(&old.path, &to).map_err(Fault::io("rename", &old.path))?;
+        self.shared.deleter.delete(to, Vec::new());
+        Ok(())
+    }
+}
+
+impl Log {
+    /// Creates an empty `-stray` directory beside this log.
+    pub(crate) fn create_stray(&self) -> Result<PathBuf, Fault> {
+        let shared = &self.reader.shared;
+        let path =
+            shared.path.join(names::aside(self.partition(), shared.unique(self.topic_id()), Aside::Stray));
+        fs::create_dir(&path).map_err(Fault::io("create", &path))?;
+        Ok(path)
+    }
+
+    /// Keeps the segments that have some of `offsets` in a new `-stray` directory, and returns its path.
+    /// Those that begin after the first offset share their files with the log, which must remove them only as
+    /// a whole.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails or is full.
+    pub fn keep_segments(&self, offsets: Range<Offset>) -> Result<PathBuf, Fault> {
+        let shared = &self.reader.shared;
+        let files = list_segments(&self.reader.path())?;
+        let ends = files.iter().skip(1).map(|next| next.base).chain([Offset::MAX]);
+        let stray = self.create_stray()?;
+        let mut wanted =
+            files.iter().zip(ends).filter(|(file, end)| file.base < offsets.end && offsets.start < *end);
+        wanted
+            .try_for_each(|(file, _)| {
+                keep(&file.path, &stray.join(names::segment(file.base)), file.base > offsets.start)
+            })
+            .and_then(|()| text::sync_path(&stray))
+            .and_then(|()| text::sync_path(&shared.path))
+            .inspect_err(|_| drop(fs::remove_dir_all(&stray)))?;
+        Ok(stray)
+    }
+
+    /// Moves all segments into an [`OldLog`], and returns its path if they have any bytes. The caller must
+    /// truncate the whole log next, and then store [`Loss::End`]. A failed call can be repeated.
+    ///
+    /// # Errors
+    /// [`Fault`] if the disk fails, or has no room for a second log of this size.
+    pub fn set_aside(&mut self) -> Result<Option<PathBuf>, Fault> {
+        let shared = std::sync::Arc::clone(&self.reader.shared);
+        let files = list_segments(&self.reader.path())?;
+        let size = files.iter().map(|file| file.size).sum();
+        let mut stray = None;
+        if size > 0 {
+            check_room(&shared.path, size)?;
+            let path = stray.insert(self.keep_segments(Offset::MIN..Offset::MAX)?);
+            let EpochEnd { epoch, end_offset } = self.reader.state.read().end_of_files();
+            let note = format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
+            text::replace(&path.join(REFILL), note.as_bytes(), true)?;
+        }
+        // The files go first, because they are no prefix of the partition, as `Loss::End` claims.
+        files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
+        text::sync_path(&self.reader.path())?;
+        // Until the truncation, the checkpoint may have a log start that a loss has moved.
+        self.set_loss(Some(match self.loss() {
+            None | Some(Loss::End) => Loss::End,
+            Some(earlier) => Loss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
+        }))?;
+        if self.reader.state.write().closed.take().is_some() {
+            shared.high_watermarks_file.lowered(self.partition());
+            shared.write_cleaned_if(|file| file.names.contains(self.partition()))?;
+        }
+        Ok(stray)
+    }
+}
+
+/// Gives a file a second name. Copies the file if the log will change it, or if the file system has no links.
+fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), Fault> {
+    if !may_share || fs::hard_link(from, to).is_err() {
+        check_room(from, fs::metadata(from).map_err(Fault::io("read the size of", from))?.len())?;
+        fs::copy(from, to).map_err(Fault::io("create", to))?;
+    }
+    text::sync_path(to)
+}

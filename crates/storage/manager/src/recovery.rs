@@ -1,0 +1,25 @@
+//! Loads logs at startup and recovers them after a crash, like Kafka's `LogLoader`.
+//!
+//! Recovery trusts a log's checkpoint up to its recovery point, and verifies the batches after it. A torn end
+//! is truncated only after the decision to open the log. A log that has lost synced records stays closed and
+//! unchanged (ADR 0024 and 0081).
+//!
+//! - `load` runs the steps below for each log. Begin reading here.
+//! - `examine` compares a log's files with its checkpoint.
+//! - `restored_segments` handles segments before the log start offset, which an operator may have restored.
+//! - `rebuild` rebuilds the list of segments and their indexes.
+//! - `header_repair` restores corrupt batch headers that no index covers yet.
+//! - `cleanup` truncates and removes files once the log is known to open.
+//! - `producers` restores the producer state from a snapshot and the batches after it.
+//! - `loss` records that a log has lost records, and finds logs whose directories are missing.
+//! - `loader` defines the callbacks through which the caller receives the logs.
+
+mod cleanup;
+pub(crate) mod examine;
+mod header_repair;
+pub(crate) mod load;
+pub(crate) mod loader;
+pub(crate) mod loss;
+pub(crate) mod producers;
+mod rebuild;
+mod restored_segments;

@@ -1,0 +1,73 @@
+//! The changes that a start makes to the files of a log, once it has decided to open the log.
+
+use std::{fs, ops::Range};
+
+use ottla_types::Offset;
+
+use crate::{
+    disk::{gradual_delete::remove_if_there, text},
+    error::Fault,
+    log::Log,
+    names,
+};
+
+/// Changes of segment files, which are named by their base offsets.
+#[derive(Default)]
+pub(crate) struct Cleanup {
+    /// Files that do not fit the log, and that an operator may have put there. They move to a `-stray`
+    /// directory.
+    pub(crate) strays: Vec<Offset>,
+    /// Files to remove in this order, each with the reason.
+    pub(crate) removed: Vec<(Offset, &'static str)>,
+    /// Torn ends, in bytes.
+    pub(crate) cut: Vec<(Offset, Range<u64>)>,
+    /// True if the log needs an empty file at its start.
+    pub(crate) starts_anew: bool,
+}
+
+impl Cleanup {
+    pub(crate) fn apply(&self, log: &Log) -> Result<(), Fault> {
+        let reader = &log.reader;
+        if !self.strays.is_empty() {
+            let stray = log.create_stray()?;
+            for base in &self.strays {
+                let path = reader.segment_path(*base);
+                fs::rename(&path, stray.join(names::segment(*base))).map_err(Fault::io("rename", &path))?;
+            }
+            tracing::warn!(
+                "{} has the offsets {} to {}. It cannot use the segments {:?}, because they are damaged, do not adjoin \
+                 these offsets, or were deleted on purpose. They are now in {}",
+                log.partition(),
+                log.log_start(),
+                log.log_end() - 1,
+                self.strays,
+                stray.display()
+            );
+        }
+        for (base, why) in &self.removed {
+            let path = reader.segment_path(*base);
+            tracing::warn!(path = %path.display(), "removing a segment: {why}");
+            remove_if_there(&path)?;
+        }
+        if !self.removed.is_empty() || !self.strays.is_empty() {
+            // The next checkpoint forgets these files, so they must not come back.
+            text::sync_path(&reader.path())?;
+        }
+        for (base, torn) in &self.cut {
+            let path = reader.segment_path(*base);
+            let bytes = torn.end - torn.start;
+            tracing::warn!(path = %path.display(), position = torn.start, bytes, "removed a damaged end");
+            let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
+            file.set_len(torn.start).map_err(Fault::io("truncate", &path))?;
+        }
+        if self.starts_anew {
+            // An empty file shows where the log begins, even if the store is lost.
+            let path = reader.segment_path(log.log_start());
+            fs::File::create(&path).map_err(Fault::io("create", &path))?;
+            // Without this file and the store, a start would expect the log to begin at 0.
+            text::replace(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
+                .or_else(Fault::unless_temporary)?;
+        }
+        Ok(())
+    }
+}

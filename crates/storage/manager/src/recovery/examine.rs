@@ -1,0 +1,369 @@
+//! Compares the files of a log with its last checkpoint: trusts the checkpoint as far as it is valid, and
+//! verifies the rest.
+
+use std::{
+    ops::Range,
+    path::{Path, PathBuf},
+};
+
+use ottla_storage_core::recovery::{Expected, Gaps, Judgement, Loss};
+use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
+
+use crate::{
+    config::LogConfig,
+    disk::text,
+    error::Fault,
+    log::{
+        checkpoint::Checkpoint,
+        epochs,
+        log_start::{LogStart, Remote, read_kafka_snapshot},
+        reader::SharedDir,
+        state::{Snapshots, State},
+    },
+    names,
+    recovery::{
+        cleanup::Cleanup, loader::LoadReport, producers::Findings, rebuild::Rebuild, restored_segments,
+    },
+    segment::leftovers::{self, Listing},
+    store::{Family, clean_shutdown::Start},
+};
+
+/// The directory of a log, as parsed from its name.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    pub(crate) partition: TopicPartition,
+    /// Name of the directory of a future log; see [`names::future`]. `None` if it has the partition's name.
+    pub(crate) future: Option<String>,
+}
+
+impl Place {
+    /// Returns the place of the partition's own log.
+    pub(crate) fn of(partition: &TopicPartition) -> Self {
+        Self { partition: partition.clone(), future: None }
+    }
+
+    pub(crate) fn path(&self, shared: &SharedDir) -> PathBuf {
+        match &self.future {
+            Some(future) => shared.path.join(future),
+            None => shared.path.join(self.partition.to_string()),
+        }
+    }
+}
+
+/// The results of [`examine`], beside the state of the log.
+pub(crate) struct Examined {
+    pub(crate) topic_id: TopicId,
+    /// The checkpoint, if it is valid.
+    pub(crate) checkpoint: Option<Checkpoint>,
+    /// True if the store has a checkpoint that is invalid.
+    pub(crate) has_invalid_checkpoint: bool,
+    /// True if the valid checkpoint no longer describes the log.
+    pub(crate) is_stale: bool,
+    pub(crate) has_kafka_files: bool,
+    pub(crate) judgement: Judgement,
+    /// See [`Rebuild::foreign`].
+    pub(crate) foreign: Option<Offset>,
+    /// The end of the older segments that an operator has put back; 0 if there are none.
+    pub(crate) put_back_end: Offset,
+    pub(crate) findings: Findings,
+    pub(crate) cleanup: Cleanup,
+    /// The entry that must replace the log start in the store.
+    pub(crate) new_start: Option<LogStart>,
+    pub(crate) report: LoadReport,
+}
+
+impl Examined {
+    /// Returns the loss that this start has found in a log that ends at `log_end`.
+    pub(crate) fn loss(&self, log_end: Offset) -> Option<Loss> {
+        let found = self.judgement.loss;
+        let foreign = self.foreign.map(|_| Loss::Closed { end: log_end, missing: 0 });
+        found.filter(|loss| loss.is_closed()).or(foreign).or(found)
+    }
+
+    /// Describes that loss.
+    pub(crate) fn problem(&self) -> String {
+        match (self.foreign, self.judgement.missing().next()) {
+            (Some(base), None) => {
+                format!("{} is not the file that this broker has written", names::segment(base))
+            }
+            _ => format!("the offsets {} are missing", list(self.judgement.missing())),
+        }
+    }
+}
+
+/// Returns a text such as `10 to 19, 40 to 49`.
+pub(crate) fn list<'a>(offsets: impl IntoIterator<Item = &'a Range<Offset>>) -> String {
+    let ranges: Vec<_> = offsets.into_iter().map(|one| format!("{} to {}", one.start, one.end - 1)).collect();
+    ranges.join(", ")
+}
+
+/// Returns the state that a log has after [`Cleanup::apply`]. Until then no segment loses a byte.
+pub(crate) fn examine(
+    shared: &SharedDir,
+    place: &Place,
+    mut topic_id: TopicId,
+    config: &LogConfig,
+) -> Result<(State, Examined), Fault> {
+    let partition = &place.partition;
+    let dir = place.path(shared);
+    let mut listing = leftovers::list(&dir)?;
+    let stored = stored_checkpoint(shared, partition)?;
+    let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
+    if parsed.as_ref().is_some_and(|known| known.topic_id != topic_id) && !topic_id.is_zero() {
+        topic_id = mend_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
+            .unwrap_or(topic_id);
+    }
+    // A log without its topic id cannot use the checkpoint, but it must have the synced records.
+    let nameless = if topic_id.is_zero() { parsed.clone() } else { None };
+    let mut checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
+    let entry = LogStart::read(&shared.store, partition, topic_id)?;
+    let mut cleanup = Cleanup::default();
+    let mut put_back_end = 0;
+    if let Some(known) = &mut checkpoint {
+        let first = known.segments[0].base;
+        let deleted = entry.as_ref().map(|entry| entry.offset);
+        restored_segments::sort_out(
+            (partition, &dir, shared.start),
+            deleted,
+            known,
+            &mut listing,
+            &mut cleanup,
+        )?;
+        put_back_end = if known.segments[0].base < first { first } else { 0 };
+    }
+    let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
+    let expected = match &checkpoint {
+        Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
+        None => expected_by_texts(shared, partition, &dir, &listing, start, nameless.as_ref())?,
+    };
+    let mut rebuild = Rebuild::new(shared, partition, &dir, config, checkpoint.as_ref());
+    let judgement = rebuild.run(&mut listing, &expected, &mut cleanup)?;
+    let Rebuild { report, foreign, .. } = rebuild;
+    let findings = std::mem::take(&mut rebuild.findings);
+    let last_of = std::mem::take(&mut rebuild.last_of);
+    let is_stale = rebuild.stale || judgement.loss.is_some() || foreign.is_some() || put_back_end > 0;
+    let mut state = rebuild.into_state(&listing);
+    let is_stale = checkpoint.as_ref().is_some_and(|known| is_stale || state.log_end < known.log_end);
+    restore_log_start(shared, start, &mut state, &mut cleanup);
+    let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
+    restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
+    state.epochs_changed |= put_back_end > 0;
+    state.snapshots = Snapshots::default();
+    let found = Examined {
+        new_start: restore_remote(shared, place, entry, checkpoint.is_some(), &mut state)?,
+        has_invalid_checkpoint: stored.is_some() && checkpoint.is_none(),
+        has_kafka_files: listing.has_kafka_files,
+        topic_id,
+        checkpoint,
+        is_stale,
+        judgement,
+        foreign,
+        put_back_end,
+        findings,
+        cleanup,
+        report,
+    };
+    Ok((state, found))
+}
+
+/// Writes `partition.metadata` again if its `text` is a shortened or slightly changed one for the
+/// checkpoint's topic. Returns that topic's id then.
+pub(crate) fn mend_topic_id(
+    dir: &Path,
+    text: &str,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<Option<TopicId>, Fault> {
+    let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
+    let path = dir.join(names::PARTITION_METADATA);
+    let expected = text::partition_metadata_text(id);
+    // Two random ids differ in almost all characters.
+    if text.is_empty() || expected.chars().zip(text.chars()).filter(|(a, b)| a != b).count() > 2 {
+        return Ok(None);
+    }
+    tracing::error!(
+        "{} is damaged. It is written again with the topic id {id}. Check the disk",
+        path.display()
+    );
+    text::replace(&path, expected.as_bytes(), true).or_else(Fault::unless_temporary)?;
+    Ok(Some(id))
+}
+
+/// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir
+/// since.
+pub(crate) fn stored_checkpoint(
+    shared: &SharedDir,
+    partition: &TopicPartition,
+) -> Result<Option<Vec<u8>>, Fault> {
+    if shared.start.ours() {
+        shared.store.get(Family::Index, &names::checkpoint_key(partition))
+    } else {
+        Ok(None)
+    }
+}
+
+/// False if no part of a checkpoint is valid.
+fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
+    // Kafka's index file beside the active segment means that Kafka has written to the log since.
+    let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
+    checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
+}
+
+/// Returns the records that the files must have according to a checkpoint. `start` is the stored log start.
+fn expected_by(
+    checkpoint: &Checkpoint,
+    partition: &TopicPartition,
+    listing: &Listing,
+    start: Offset,
+) -> Expected {
+    // Raft finds holes itself, and a snapshot may replace the first segments.
+    let first = match &*partition.topic == METADATA_TOPIC {
+        true => listing.segments.first().map_or(0, |&(base, _)| base),
+        false => checkpoint.next_needed(0),
+    };
+    Expected { start: start.max(first), synced: checkpoint.recovery_point, gaps: Gaps::Known }
+}
+
+/// Returns the records that a log without a valid checkpoint must have, according to Kafka's text files.
+/// `nameless` is the checkpoint of a log that has lost its topic id.
+fn expected_by_texts(
+    shared: &SharedDir,
+    partition: &TopicPartition,
+    dir: &Path,
+    listing: &Listing,
+    start: Offset,
+    nameless: Option<&Checkpoint>,
+) -> Result<Expected, Fault> {
+    let texts = &shared.texts;
+    let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
+    // A log that an earlier start could not open has had no checkpoint since.
+    let last_run = if shared.losses.contains_key(partition) { Start::ForeignUnclean } else { shared.start };
+    // In a dir that Ottla has used last, the text may describe an earlier log of that name.
+    let by_others = if last_run.ours() { None } else { flushed };
+    let synced = nameless.map(|known| known.recovery_point).or(by_others);
+    let first = listing.segments.first().map_or(0, |&(base, _)| base);
+    let (first, normal) = match (listing.newest_kafka_index, last_run) {
+        _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
+        // Kafka's followers also copy the gaps of their leaders.
+        (Some(_), Start::Clean | Start::ForeignClean) => (first, Some(Offset::MAX)),
+        (Some(_), Start::Killed | Start::ForeignUnclean) => (first, flushed.max(cleaned)),
+        (None, _) => match nameless {
+            Some(known) => (known.next_needed(0).max(known.log_start), cleaned),
+            None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
+        },
+    };
+    // A gap behind the synced records is a torn end. They are known if the checkpoint has only lost its
+    // topic, and there are none before the first checkpoint, which is synced before `leader-epoch-checkpoint`
+    // appears.
+    let is_young = last_run == Start::Killed && !listing.has_epochs && !listing.has_kafka_files;
+    let gaps = match normal {
+        None if is_young || nameless.is_some() => Gaps::Known,
+        _ => Gaps::NormalUpTo(normal.unwrap_or(0)),
+    };
+    Ok(Expected { start: start.max(first), synced: synced.unwrap_or(0), gaps })
+}
+
+/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log
+/// without this file is younger than the first checkpoint, and begins at 0.
+fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
+    // The epochs of a tiered log begin before its first segment.
+    let first = listing.segments.first().map(|&(base, _)| base);
+    if first.is_some_and(|base| dir.join(names::kafka_snapshot(base)).exists()) {
+        return Ok(first);
+    }
+    if !listing.has_epochs {
+        return Ok(Some(0));
+    }
+    let epochs = text::read_optional(&dir.join(names::EPOCHS))?.and_then(|text| text::parse_epochs(&text));
+    Ok(epochs.and_then(|epochs| epochs.first().map(|&(_, start)| start)))
+}
+
+/// Returns the log start, which segments do not contain. It is 0 if it is unknown.
+fn stored_log_start(
+    shared: &SharedDir,
+    partition: &TopicPartition,
+    entry: Option<&LogStart>,
+    checkpoint: Option<&Checkpoint>,
+) -> Offset {
+    let stored = entry.map(|entry| entry.offset).or(checkpoint.map(|checkpoint| checkpoint.log_start));
+    let stored = if shared.start.ours() { stored } else { None };
+    stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
+}
+
+/// Restores the remote records of a log. Returns the entry that must replace the one
+/// in the store.
+fn restore_remote(
+    shared: &SharedDir,
+    place: &Place,
+    entry: Option<LogStart>,
+    has_checkpoint: bool,
+    state: &mut State,
+) -> Result<Option<LogStart>, Fault> {
+    let offset = state.log_start;
+    let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
+    if has_checkpoint || is_same && shared.start.ours() {
+        entry.unwrap_or_default().apply_remote(state);
+        return Ok(None);
+    }
+    // Kafka may have moved both starts since we wrote them, up or down.
+    let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
+    let ours = if shared.start.ours() { entry.as_ref() } else { None };
+    let start = ours.map(|entry| remote_before.map_or(entry.offset, Remote::start));
+    let start = start.or_else(|| shared.texts.log_starts.get(&place.partition).copied());
+    let mut new =
+        LogStart { offset, remote: Remote::of_texts(&place.partition, start, state), ..Default::default() };
+    new.apply_remote(state);
+    if new.remote.is_some() {
+        new.producers = read_kafka_snapshot(&place.path(shared), offset)?;
+    }
+    let is_outdated = entry.is_some() && !is_same && !shared.start.ours();
+    Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
+}
+
+/// Sets the log start, and empties a log that ends before it.
+fn restore_log_start(shared: &SharedDir, stored: Offset, state: &mut State, cleanup: &mut Cleanup) {
+    state.log_start = stored.max(state.segments[0].base);
+    if state.log_start > state.log_end {
+        let files = state.segments.iter().filter(|segment| segment.size > 0);
+        cleanup.removed.extend(files.map(|segment| (segment.base, "the log ends before its start offset")));
+        cleanup.cut.retain(|(_, torn)| torn.start == 0);
+        cleanup.starts_anew = true;
+        *state = State::empty(state.log_start, shared.clock.wall().0);
+    }
+}
+
+/// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches.
+fn restore_epochs(
+    shared: &SharedDir,
+    file: Option<&Path>,
+    checkpoint: Option<&Checkpoint>,
+    last_of: &[(LeaderEpoch, Offset)],
+    state: &mut State,
+) -> Result<(), Fault> {
+    let found = std::mem::take(&mut state.epochs);
+    let as_it_was = checkpoint.is_none_or(|known| state.log_end >= known.log_end);
+    let clean = shared.start == Start::Clean && as_it_was;
+    let known = match checkpoint {
+        Some(checkpoint) => checkpoint.epochs.clone(),
+        None => {
+            let text = file.map(text::read_optional).transpose()?.flatten();
+            text.and_then(|text| text::parse_epochs(&text)).unwrap_or_default()
+        }
+    };
+    state.epochs = known.clone();
+    if let Some(checkpoint) = checkpoint.filter(|known| known.recovery_point < known.log_end) {
+        // Later epochs come from the verified batches, which may differ from the checkpoint.
+        epochs::truncate_from_end(&mut state.epochs, checkpoint.recovery_point);
+    }
+    epochs::remove_contradicted(&mut state.epochs, last_of);
+    for (epoch, start) in found {
+        if state.epochs.last().is_none_or(|&(last, _)| epoch > last) {
+            epochs::assign(&mut state.epochs, epoch, start);
+        }
+    }
+    if !clean {
+        epochs::truncate_from_end(&mut state.epochs, state.log_end);
+    }
+    // After a kill, `leader-epoch-checkpoint` may be older than the checkpoint in the store.
+    state.epochs_changed = state.epochs != known || !clean && !known.is_empty();
+    Ok(())
+}

@@ -1,0 +1,272 @@
+//! Opens logs. A log whose files contradict its checkpoint stays closed and unchanged (docs/adr/0081).
+
+use std::{
+    fs,
+    num::NonZero,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+};
+
+use ottla_storage_core::recovery::Loss;
+use ottla_types::{METADATA_TOPIC, Offset, TopicId};
+use rustix::fs::{Advice, fadvise};
+
+use crate::{
+    disk::{parallel::in_parallel, text},
+    error::Fault,
+    log::{
+        Log,
+        checkpoint::{self, Checkpoint},
+        log_start::LogStart,
+        reader::SharedDir,
+        state::{Closed, State},
+    },
+    names,
+    recovery::{
+        examine::{Examined, Place, examine, mend_topic_id, stored_checkpoint},
+        loader::{LoadReport, Loader, PartitionLoader},
+        producers,
+    },
+    segment::{leftovers, write::PAGE},
+};
+
+/// Number of logs for which a start uses another thread. On a newly attached disk, each log waits for several
+/// reads.
+const LOGS_PER_THREAD: usize = 4;
+
+/// Opens all logs on `threads` threads. With 0, the number of threads follows the number of logs.
+pub(crate) fn load_all(
+    shared: &Arc<SharedDir>,
+    places: &[Place],
+    loader: &dyn Loader,
+    threads: usize,
+) -> Result<LoadReport, Fault> {
+    let threads = match threads {
+        0 => {
+            let processors = thread::available_parallelism().map_or(1, NonZero::get);
+            (places.len() / LOGS_PER_THREAD).max(processors).min(shared.files.max_threads().max(2))
+        }
+        n => n,
+    };
+    let has_failed = AtomicBool::new(false);
+    let load = |place| {
+        if has_failed.load(Ordering::Relaxed) {
+            return Ok(LoadReport::default());
+        }
+        load_found(shared, place, loader).inspect_err(|_| has_failed.store(true, Ordering::Relaxed))
+    };
+    let mut report = LoadReport::default();
+    for one in in_parallel(places.iter().collect(), threads, load) {
+        report.add(one?);
+    }
+    Ok(report)
+}
+
+/// Opens the log of one directory. If that fails, the loader decides whether loading continues.
+fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Result<LoadReport, Fault> {
+    let Place { partition, future } = place;
+    let loaded = read_topic_id(shared, place).and_then(|id| match id {
+        Some(id) => {
+            let one = match future {
+                Some(_) => loader.begin_future(partition, id),
+                None => Some(loader.begin(partition, id)),
+            };
+            one.map_or(Ok(LoadReport::default()), |one| load_one(shared, place, one, id))
+        }
+        None => {
+            let dir = place.path(shared);
+            tracing::warn!(path = %dir.display(), "removing an empty log whose creation was interrupted");
+            leftovers::clear(&dir)?;
+            // A directory with other files stays, and later starts skip it, too.
+            let _ = fs::remove_dir(&dir);
+            Ok(LoadReport::default())
+        }
+    });
+    loaded.or_else(|fault| {
+        if future.is_none() {
+            // Only the checkpoint tells a restored file from the remains of a truncation, which end the log.
+            let needs_checkpoint = matches!(fault, Fault::Overlap { .. }) && shared.start.ours();
+            loader.failed(partition, fault)?;
+            if needs_checkpoint {
+                return Ok(LoadReport::default());
+            }
+        } else if fault.is_damage() {
+            tracing::warn!("A copy of {partition} is damaged. It is renamed and kept: {fault}");
+            let stray = names::aside(partition, shared.unique(TopicId::ZERO), names::Aside::Stray);
+            let from = place.path(shared);
+            fs::rename(&from, shared.path.join(stray)).map_err(Fault::io("rename", &from))?;
+        } else {
+            return Err(fault);
+        }
+        // After a clean shutdown of this run, the old checkpoint would count as valid. Delete it, so that the
+        // next start verifies the whole log.
+        shared.forget_checkpoint(partition)?;
+        Ok(LoadReport::default())
+    })
+}
+
+/// Returns the topic id of a log. It is [`TopicId::ZERO`] if the log exists but its topic is unknown. `None`
+/// means that the process died while it created the log.
+pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<TopicId>, Fault> {
+    let partition = &place.partition;
+    let dir = place.path(shared);
+    let path = dir.join(names::PARTITION_METADATA);
+    let text = text::read_optional(&path)?.unwrap_or_default();
+    let written = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO);
+    if written.is_none_or(|id| text.trim_end() != text::partition_metadata_text(id)) {
+        let known = stored_checkpoint(shared, partition)?.as_deref().and_then(Checkpoint::from_bytes);
+        if let Some(id) = mend_topic_id(&dir, &text, known.as_ref())? {
+            return Ok(Some(id));
+        }
+    }
+    if written.is_some() {
+        return Ok(written);
+    }
+    let start = LogStart::read(&shared.store, partition, TopicId::ZERO)?.map(|start| start.offset);
+    let start = start.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0);
+    if start == 0 && leftovers::list(&dir)?.segments.iter().all(|&segment| segment == (0, 0)) {
+        return Ok(None);
+    }
+    // A power cut can leave zeros in a file that was not synced.
+    if text.trim_matches(|c: char| c == '\0' || c.is_whitespace()).is_empty() {
+        return Ok(Some(TopicId::ZERO));
+    }
+    let what = "it has no topic id, so the partition stays offline. Stop the broker and remove this file to assign the \
+                log to the topic of that name, or move the directory away to start with an empty log";
+    Err(Fault::Damaged { path, what: what.into() })
+}
+
+/// Opens one log and passes it to `loader`.
+pub(crate) fn load_one(
+    shared: &Arc<SharedDir>,
+    place: &Place,
+    loader: Box<dyn PartitionLoader>,
+    topic_id: TopicId,
+) -> Result<LoadReport, Fault> {
+    let config = loader.config();
+    let partition = &place.partition;
+    let (mut state, found) = examine(shared, place, topic_id, &config)?;
+    let stored = shared.stored_loss(partition, found.topic_id);
+    // Raft repairs the metadata log.
+    let new = if &*partition.topic == METADATA_TOPIC { None } else { found.loss(state.log_end) };
+    let loss = Loss::merge(stored, new, state.log_start);
+    if let Some(loss) = loss {
+        let problem = if new.is_some() {
+            found.problem()
+        } else {
+            "an earlier start has found them missing".to_owned()
+        };
+        report_loss(shared, place, loss, &problem);
+        if loss.is_closed() {
+            let closed = Some(Box::new(Closed { end: state.end_of_files(), size: state.size(), problem }));
+            state = State { closed, ..State::empty(0, shared.clock.wall().0) };
+        }
+    }
+    let mut log = Log::new(shared, partition, found.topic_id, state, place.future.clone(), config);
+    // The next start must judge a closed log as this one has. Without a checkpoint it needs a hint for that.
+    let is_stored =
+        if log.is_closed() { stored.is_some() || found.checkpoint.is_some() } else { loss == stored };
+    if !is_stored {
+        // The next checkpoint hides a new loss, so the log must not open without this entry.
+        let is_needed = new.is_some() && !log.is_closed();
+        let result = shared.store_loss(partition, found.topic_id, loss);
+        result.or_else(|fault| if is_needed { Err(fault) } else { fault.unless_temporary() })?;
+    }
+    log.loss = loss.map(Box::new);
+    if log.is_closed() {
+        loader.done(log);
+        return Ok(LoadReport { logs: 1, truncated_bytes: 0, ..found.report });
+    }
+    found.cleanup.apply(&log)?;
+    finish(log, &found, loader)?;
+    Ok(LoadReport { logs: 1, ..found.report })
+}
+
+fn report_loss(shared: &SharedDir, place: &Place, loss: Loss, problem: &str) {
+    let consequence = match loss {
+        Loss::Start { .. } => {
+            "The log now starts later. If its leader has the records, the replica copies the whole log again"
+        }
+        Loss::End | Loss::Salvaged { .. } => "The replica fetches them from another one if it can",
+        Loss::Closed { .. } => {
+            "The log stays closed and unchanged until another replica leads. If there is none, stop the broker and \
+             restore the files, or give up the records with an unclean election or `ottla storage salvage`"
+        }
+    };
+    let path = place.path(shared);
+    tracing::error!("{} has lost records: {problem} in {}. {consequence}", place.partition, path.display());
+}
+
+/// Restores the producers of a log whose files are in order, and passes the log to `loader`.
+pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLoader>) -> Result<(), Fault> {
+    let reader = log.reader();
+    let shared = &reader.shared;
+    let checkpoint = found.checkpoint.as_ref();
+    if found.has_invalid_checkpoint {
+        // The checkpoint no longer matches the files. Delete it, or a start after a kill would use it.
+        shared.forget_checkpoint(log.partition())?;
+    }
+    if found.has_kafka_files && (checkpoint.is_none() || found.report.truncated_bytes > 0) {
+        leftovers::remove_all(leftovers::of_kafka(&reader.path(), None, log.log_end())?)?;
+    }
+    if let Some(entry) = &found.new_start {
+        entry.write(&reader)?;
+        shared.sync_store()?;
+    }
+    if found.put_back_end > 0 {
+        keep_put_back(&log, found.put_back_end).or_else(Fault::unless_temporary)?;
+    }
+    producers::restore(&log, checkpoint, &found.findings, &mut *loader)?;
+    let was_closed = reader.state.write().closed.take().is_some();
+    if was_closed {
+        // The file has kept the high watermark from before the loss, which new batches must not inherit.
+        shared.high_watermarks_file.lowered(log.partition());
+        shared.correct_high_watermark(log.partition())?;
+    }
+    if found.is_stale || was_closed {
+        // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
+        // batches at the same offsets for the lost ones.
+        let _one_at_a_time = shared.checkpointing.lock();
+        let is_shorter = checkpoint.is_some_and(|stale| log.log_end() < stale.recovery_point);
+        checkpoint::write_one(&reader, false, is_shorter || was_closed)?;
+    }
+    if found.report.recovered > 0 || checkpoint.is_none() || found.is_stale {
+        reader.mark_dirty();
+    }
+    if found.report.recovered == 0 {
+        prefetch_last_page(&log);
+    }
+    loader.done(log);
+    Ok(())
+}
+
+/// Links the segments that an operator has put back into a second directory. Retention may be about to delete
+/// them, and so does a follower whose leader no longer has them.
+fn keep_put_back(log: &Log, end: Offset) -> Result<(), Fault> {
+    let path = log.keep_segments(Offset::MIN..end)?;
+    tracing::warn!(
+        "{} has its records before offset {end} again. Retention or its leader may delete them, so {} also has \
+         these files. Delete that directory when you no longer need it",
+        log.partition(),
+        path.display()
+    );
+    Ok(())
+}
+
+/// Begins to read the page that the next append continues. Otherwise, on a newly attached disk, the first
+/// appends to many logs would each wait for that read.
+fn prefetch_last_page(log: &Log) {
+    let (base, size) = {
+        let state = log.reader.state.read();
+        (state.active().base, state.active().size)
+    };
+    if size % PAGE != 0
+        && let Ok(file) = fs::File::open(log.reader.segment_path(base))
+    {
+        // This is only a hint.
+        let _ = fadvise(&file, size - 1, NonZero::new(1), Advice::WillNeed);
+    }
+}

@@ -1,0 +1,174 @@
+//! Restores the producers of a log for its owner: a valid snapshot, and the batches after it.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ottla_records::{Batch, BatchHeader};
+use ottla_types::Offset;
+
+use crate::{
+    error::Fault,
+    log::{
+        Log,
+        checkpoint::{self, Checkpoint},
+        reader::{LogReader, verify::SKIP_ALL, view::View},
+        state::Snapshots,
+    },
+    recovery::loader::PartitionLoader,
+    segment::scan::{HEADERS, Scanner},
+};
+
+/// Slots in the store: the latest snapshot, and the latest one whose batches were synced.
+const LATEST: u8 = 0;
+const SYNCED: u8 = 1;
+
+/// Receives the header of each batch, and the whole of a control batch.
+type Visit<'a> = dyn FnMut(&BatchHeader, Option<&Batch>) + 'a;
+
+/// The results of a start's verification that concern the producers.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// Batches from this offset on concern no producer, and need no second read.
+    pub(crate) quiet_from: Offset,
+    /// True if a damaged batch was kept.
+    pub(crate) has_damage: bool,
+}
+
+/// Passes the snapshot to the owner, and the batches that came after it.
+pub(crate) fn restore(
+    log: &Log,
+    known: Option<&Checkpoint>,
+    findings: &Findings,
+    loader: &mut dyn PartitionLoader,
+) -> Result<(), Fault> {
+    let Findings { quiet_from, has_damage } = *findings;
+    let reader = &log.reader();
+    let log_start = reader.log_start();
+    let log_end = reader.log_end();
+    let mut snapshots = match known {
+        Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
+        None => Snapshots::default(),
+    };
+    if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
+        // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at
+        // the log start can have open transactions. As in Kafka, a start forgets them, unless their
+        // records are in remote storage.
+        let latest = reader.producers_at_start()?.map(|producers| (log_start, producers));
+        snapshots = Snapshots { latest, version: 1, ..Snapshots::default() };
+    }
+    let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
+    let from = restored.map_or(log_start, |(offset, _)| *offset);
+    let whole = restored.is_none();
+    let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
+    let seen = match known.is_some() || has_damage {
+        true => replay_verified(reader, from..quiet_from, visit)?,
+        // The start has just read these headers, and no index knows better ones.
+        false => replay(reader, from..quiet_from, visit)?,
+    };
+    if whole {
+        snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));
+        snapshots.synced = None;
+        snapshots.version = 1;
+    }
+    snapshots.quiet = !seen;
+    reader.state.write().snapshots = snapshots;
+    Ok(())
+}
+
+/// Returns the checkpoint's snapshots that cover no batch after `valid_to`. After that offset, the log may
+/// contain other batches than those in the snapshot.
+pub(crate) fn valid_snapshots(
+    reader: &LogReader,
+    checkpoint: &Checkpoint,
+    valid_to: Offset,
+) -> Result<Snapshots, Fault> {
+    let mut snapshots = Snapshots::default();
+    let mut newest = None;
+    for (slot, offset) in [(SYNCED, checkpoint.synced_snapshot), (LATEST, checkpoint.latest_snapshot)] {
+        let Some(offset) = offset else { continue };
+        let Some(bytes) = checkpoint::read_snapshot(&reader.shared.store, reader.partition(), slot)? else {
+            continue;
+        };
+        let quiet = slot == LATEST && checkpoint.quiet;
+        let offset = match offset <= valid_to {
+            true if quiet => offset.max(checkpoint.log_end.min(valid_to)),
+            true => offset,
+            // An empty snapshot means that no producer with an id has written. So the snapshot is valid for
+            // every earlier offset, too.
+            false if bytes.is_empty() => valid_to,
+            false => continue,
+        };
+        if slot == SYNCED {
+            snapshots.synced = Some((offset, bytes.clone()));
+        }
+        snapshots.latest = Some((offset, bytes));
+        newest = Some(slot);
+    }
+    // Write the snapshots again, unless the store has the latest one in its slot already.
+    snapshots.version = u32::from(newest != Some(LATEST));
+    Ok(snapshots)
+}
+
+/// Same as [`replay`], but skips damaged batches. [`LogReader::damage`] then has them.
+pub(crate) fn replay_verified(
+    reader: &LogReader,
+    offsets: Range<Offset>,
+    visit: &mut Visit<'_>,
+) -> Result<bool, Fault> {
+    let mut seen = false;
+    for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
+        let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
+        reader.walk(view, (start, SKIP_ALL), |scanner, at, header| {
+            if header.base_offset < offsets.end && header.next_offset() > offsets.start {
+                seen |= pass(reader, scanner, view, at, header, visit)?;
+            }
+            Ok((header.next_offset() >= offsets.end).then_some(()))
+        })?;
+    }
+    // The damaged batches may concern producers.
+    Ok(seen || !reader.damage().is_empty())
+}
+
+fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {
+    view.size > 0 && view.handle.base.max(offsets.start) < view.end.min(offsets.end)
+}
+
+/// Passes a batch to `visit`. Returns true if it came from a producer with an id.
+fn pass(
+    reader: &LogReader,
+    scanner: &mut Scanner<'_>,
+    view: &View,
+    at: u64,
+    header: BatchHeader,
+    visit: &mut Visit<'_>,
+) -> Result<bool, Fault> {
+    let control = header.is_control().then(|| reader.batch(scanner, view, at, header)).transpose()?;
+    visit(&header, control.as_ref());
+    Ok(header.has_producer_id())
+}
+
+/// Passes every batch in `offsets` to `visit`. Returns true if one of them came from a producer with an
+/// id.
+fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> Result<bool, Fault> {
+    let from = offsets.start;
+    let mut seen = false;
+    for view in reader.views().into_iter().filter(|view| overlaps(view, &offsets)) {
+        let file = reader.open_segment(&view.handle)?;
+        let mut window = Vec::new();
+        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
+        let mut at = reader.start_for(&view, from)?.map_or(0, |(position, _)| position);
+        while let Some(header) = reader.header(&mut scanner, &view, at)?
+            && header.base_offset < offsets.end
+        {
+            let read = |e| Fault::io("read", reader.segment_path(view.handle.base))(e);
+            if header.is_control() && !scanner.is_checksum_valid(at, &header).map_err(read)? {
+                return Ok(replay_verified(reader, header.base_offset.max(from)..offsets.end, visit)? || seen);
+            }
+            if header.next_offset() > from {
+                seen |= pass(reader, &mut scanner, &view, at, header, visit)?;
+            }
+            at += header.size_in_bytes() as u64;
+        }
+    }
+    Ok(seen)
+}

@@ -1,0 +1,524 @@
+//! Rebuilds the list of a log's segments from its files and its last checkpoint.
+//!
+//! No file is cut or removed here, because the log may turn out to be one that must stay closed.
+
+use std::{
+    fs,
+    ops::ControlFlow,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use ottla_storage_core::recovery::{self, Expected, Judgement, judge};
+use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
+use rustix::fs::{Advice, fadvise};
+
+use crate::{
+    config::LogConfig,
+    disk::sync_failure,
+    error::Fault,
+    log::{
+        checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
+        epochs,
+        reader::SharedDir,
+        state::{NONE, Segment, State, Stored},
+    },
+    names,
+    recovery::{
+        cleanup::Cleanup,
+        header_repair::{self, Before},
+        loader::LoadReport,
+        producers::Findings,
+    },
+    segment::{
+        file_cache::SealedIndex,
+        index::{self, Index},
+        leftovers::Listing,
+        recently_verified::Recent,
+        scan::{At, HEADERS, Scanner, WHOLE},
+    },
+    store::{Family, clean_shutdown::Start},
+};
+
+/// A log that is being rebuilt.
+pub(crate) struct Rebuild<'a> {
+    shared: &'a SharedDir,
+    partition: &'a TopicPartition,
+    dir: &'a Path,
+    config: &'a LogConfig,
+    checkpoint: Option<&'a Checkpoint>,
+    pub(crate) report: LoadReport,
+    segments: Vec<Segment>,
+    /// Index of the last segment.
+    index: Index,
+    /// Part of `index` that is already in the store.
+    stored: Option<Stored>,
+    log_end: Offset,
+    epochs: Vec<(i32, Offset)>,
+    /// Base offset of the last verified batch of each epoch.
+    pub(crate) last_of: Vec<(i32, Offset)>,
+    pub(crate) findings: Findings,
+    /// Base offset of the first file that has other synced batches than the checkpoint describes.
+    pub(crate) foreign: Option<Offset>,
+    /// True while the checkpoint has matched every segment.
+    trusts_checkpoint: bool,
+    /// True if the files contradict the checkpoint.
+    pub(crate) stale: bool,
+    window: Vec<u8>,
+}
+
+/// The position in a segment where verification begins, and the segment's state up to this position.
+struct CheckStart {
+    position: u64,
+    expected: Offset,
+    max_timestamp: i64,
+    first_timestamp: i64,
+    /// `None` if no batch needs verification and the index is not needed now.
+    index: Option<Index>,
+}
+
+impl<'a> Rebuild<'a> {
+    pub(crate) fn new(
+        shared: &'a SharedDir,
+        partition: &'a TopicPartition,
+        dir: &'a Path,
+        config: &'a LogConfig,
+        checkpoint: Option<&'a Checkpoint>,
+    ) -> Self {
+        Self {
+            shared,
+            partition,
+            dir,
+            config,
+            checkpoint,
+            report: LoadReport::default(),
+            segments: Vec::new(),
+            index: Index::default(),
+            stored: None,
+            log_end: 0,
+            epochs: Vec::new(),
+            last_of: Vec::new(),
+            findings: Findings::default(),
+            foreign: None,
+            trusts_checkpoint: checkpoint.is_some(),
+            stale: false,
+            window: Vec::new(),
+        }
+    }
+
+    /// Verifies the files. Takes those that are not part of the log out of `listing`, and adds the changes
+    /// that the files need to `cleanup`.
+    pub(crate) fn run(
+        &mut self,
+        listing: &mut Listing,
+        expected: &Expected,
+        cleanup: &mut Cleanup,
+    ) -> Result<Judgement, Fault> {
+        let found = self.verify(listing, cleanup)?;
+        let judgement = judge(expected, &found);
+        // A crash rarely loses the oldest file and keeps later ones, and a clean stop loses none.
+        let is_first_gone =
+            judgement.keep == 0 && found.first().is_some_and(|first| first.base > expected.start);
+        let keeps_files =
+            (is_first_gone || self.shared.start == Start::Clean) && &*self.partition.topic != METADATA_TOPIC;
+        // Newest first: after a crash, the remaining files still show the same damage.
+        for (base, size) in listing.segments.drain(judgement.keep..).rev() {
+            match keeps_files && size > 0 {
+                true => cleanup.strays.push(base),
+                false => cleanup.removed.push((base, "it lies behind the log end")),
+            }
+            self.report.truncated_bytes += size;
+        }
+        for (segment, (base, size)) in self.segments.iter().zip(&mut listing.segments) {
+            if segment.size < *size {
+                cleanup.cut.push((*base, segment.size..*size));
+                self.report.truncated_bytes += *size - segment.size;
+                *size = segment.size;
+            }
+        }
+        if judgement.keep < found.len() {
+            // Another segment is the active one now.
+            let report = self.report;
+            *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
+            self.verify(listing, cleanup)?;
+            self.report = LoadReport { recovered: 1, ..report };
+            self.stale = true;
+        }
+        Ok(judgement)
+    }
+
+    /// Adds the segments, oldest first. Takes files that compaction has replaced out of `listing`.
+    fn verify(
+        &mut self,
+        listing: &mut Listing,
+        cleanup: &mut Cleanup,
+    ) -> Result<Vec<recovery::Segment>, Fault> {
+        let files = std::mem::take(&mut listing.segments);
+        let mut found = Vec::new();
+        for (place, &(base, size)) in files.iter().enumerate() {
+            if self.is_replaced(base) {
+                cleanup.removed.push((base, "compaction has replaced it"));
+                continue;
+            }
+            let segment = self.add_segment(base, size, files.get(place + 1).map(|&(next, _)| next))?;
+            // Raft repairs the metadata log.
+            if &*self.partition.topic != METADATA_TOPIC {
+                self.refuse_overlap(&found, &segment)?;
+            }
+            found.push(segment);
+            listing.segments.push((base, size));
+        }
+        Ok(found)
+    }
+
+    /// Fails if `segment` overlaps an `earlier` one. The log would end there, and lose this and all later
+    /// files.
+    fn refuse_overlap(
+        &self,
+        earlier: &[recovery::Segment],
+        segment: &recovery::Segment,
+    ) -> Result<(), Fault> {
+        if segment.torn
+            && segment.empty
+            && let Some(other) = earlier.iter().find(|other| segment.base < other.end)
+        {
+            let what = format!(
+                "overlaps {}. Stop the broker, and move one of the two files away, usually the restored one. \
+                 If you have restored nothing, move this file and all later ones. Without another replica, \
+                 the partition loses the records of the moved files",
+                self.path(other.base).display()
+            );
+            return Err(Fault::Overlap { path: self.path(segment.base), what });
+        }
+        Ok(())
+    }
+
+    /// True if compaction was about to replace a segment, and the segment before now has its offsets. A power
+    /// cut can keep the new segment's name and still restore an old one.
+    fn is_replaced(&self, base: Offset) -> bool {
+        let sealed = self.checkpoint.and_then(|checkpoint| checkpoint.segments.split_last());
+        let is_marked = |segment: &SegmentRecord| segment.base == base && segment.size == UNVERIFIED;
+        base < self.log_end && sealed.is_some_and(|(_, sealed)| sealed.iter().any(is_marked))
+    }
+
+    /// True if a segment has other synced batches than the checkpoint describes, as a file from a backup may.
+    fn is_foreign(&self, segment: &Segment) -> bool {
+        let Some(checkpoint) = self.checkpoint else { return false };
+        let differs = |(place, end): (usize, Offset)| {
+            let size = checkpoint.segments[place].size;
+            let is_final = place + 1 < checkpoint.segments.len() && end <= checkpoint.recovery_point;
+            is_final && size != UNVERIFIED && size != segment.size
+        };
+        segment.size > 0
+            && segment.base < checkpoint.recovery_point
+            && self.known(segment.base).is_none_or(differs)
+    }
+
+    /// Adds one segment with its valid batches.
+    fn add_segment(
+        &mut self,
+        base: Offset,
+        size: u64,
+        next_base: Option<Offset>,
+    ) -> Result<recovery::Segment, Fault> {
+        let from = self.start_of_check(base, size, next_base)?;
+        let mut segment = Segment::new(base, self.created(base));
+        segment.size = from.position;
+        segment.max_timestamp = from.max_timestamp;
+        segment.first_timestamp = from.first_timestamp;
+        self.log_end = self.log_end.max(from.expected).max(base);
+        if from.position > 0 {
+            self.findings.quiet_from = self.log_end;
+        }
+        if let Some(mut index) = from.index {
+            if from.position < size {
+                self.check(&mut segment, &mut index, size, next_base)?;
+                self.report.recovered = 1;
+            }
+            match next_base {
+                Some(_) => *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index)),
+                None => self.index = index,
+            }
+        }
+        self.foreign = self.foreign.or(self.is_foreign(&segment).then_some(base));
+        let empty = segment.size == 0;
+        let torn = segment.size < size;
+        self.segments.push(segment);
+        let known_end = if torn { None } else { self.known_end(base, size) };
+        Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
+    }
+
+    /// Returns the offset at which the checkpoint expects the next file, if it knows this file as it is.
+    fn known_end(&self, base: Offset, size: u64) -> Option<Offset> {
+        let checkpoint = self.checkpoint?;
+        let (place, _) = self.known(base)?;
+        let is_sealed = place + 1 < checkpoint.segments.len();
+        let known = checkpoint.segments[place].size;
+        (known == size || (is_sealed && known == UNVERIFIED)).then(|| checkpoint.next_needed(place + 1))
+    }
+
+    /// Returns a segment's position in the checkpoint, and the greatest possible end offset of its batches.
+    fn known(&self, base: Offset) -> Option<(usize, Offset)> {
+        let checkpoint = self.checkpoint?;
+        let place = checkpoint.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
+        // After a failed append, a new segment can begin behind the log end.
+        let next = checkpoint.segments.get(place + 1).map_or(Offset::MAX, |next| next.base);
+        Some((place, next.min(checkpoint.log_end)))
+    }
+
+    /// Returns the position where the verification of a segment begins.
+    fn start_of_check(
+        &mut self,
+        base: Offset,
+        size: u64,
+        next_base: Option<Offset>,
+    ) -> Result<CheckStart, Fault> {
+        let whole_segment = CheckStart {
+            position: 0,
+            expected: base,
+            max_timestamp: NONE,
+            first_timestamp: NONE,
+            index: Some(Index::default()),
+        };
+        let Some(checkpoint) = self.checkpoint else { return Ok(whole_segment) };
+        if !self.trusts_checkpoint {
+            return Ok(whole_segment);
+        }
+        let Some((place, end)) = self.known(base) else {
+            self.trusts_checkpoint = false;
+            // Usually the segment is newer than the checkpoint, which is no contradiction.
+            self.stale |= base < checkpoint.log_end;
+            return Ok(whole_segment);
+        };
+        let record = checkpoint.segments[place];
+        let active = place + 1 == checkpoint.segments.len();
+        if !active && record.size == UNVERIFIED && size > 0 {
+            return Ok(whole_segment);
+        }
+        if size < record.size || (!active && size > record.size) {
+            self.trusts_checkpoint = false;
+            self.stale = true;
+            return Ok(whole_segment);
+        }
+        let valid_to = checkpoint.recovery_point;
+        let holds = end <= valid_to;
+        let mut from = CheckStart {
+            position: record.size,
+            expected: end,
+            max_timestamp: record.max_timestamp,
+            first_timestamp: record.first_timestamp,
+            index: None,
+        };
+        if holds && !active && next_base.is_some() {
+            return Ok(from);
+        }
+        let Some(mut index) = self.stored_index(checkpoint, &record, active)? else {
+            // The batches are intact, but the whole segment must be read again to rebuild the index.
+            return Ok(whole_segment);
+        };
+        if holds {
+            if active {
+                let entries = index.len();
+                let generation = index.generation();
+                self.stored = Some(Stored { base, entries, generation });
+            }
+            from.index = Some(index);
+            return Ok(from);
+        }
+        self.trusts_checkpoint = false;
+        let relative = index::relative(base, valid_to).unwrap_or(0);
+        let Some(entry) = index.floor(relative) else { return Ok(whole_segment) };
+        index.rewind(entry);
+        from.position = entry.position.into();
+        from.expected = base + i64::from(entry.relative);
+        from.max_timestamp = entry.max_before;
+        from.index = Some(index);
+        Ok(from)
+    }
+
+    fn stored_index(
+        &self,
+        checkpoint: &Checkpoint,
+        record: &SegmentRecord,
+        active: bool,
+    ) -> Result<Option<Index>, Fault> {
+        let store = &self.shared.store;
+        if !active {
+            let bytes = store.get(Family::Index, &names::sealed_key(self.partition, record.base))?;
+            return Ok(bytes.and_then(|bytes| Index::from_bytes(&bytes)));
+        }
+        if record.size == 0 {
+            return Ok(Some(Index::default()));
+        }
+        let mut chunks = Vec::new();
+        let from = names::chunk_key(self.partition, record.base, 0);
+        let to = names::chunk_key(self.partition, record.base, u32::MAX);
+        store.scan(Family::Index, &from, &to, |_, chunk| {
+            chunks.extend_from_slice(chunk);
+            ControlFlow::Continue(())
+        })?;
+        let end = checkpoint.index_end;
+        if end.position != record.size {
+            return Ok(None);
+        }
+        Ok(Index::from_chunks(checkpoint.index_interval, end, checkpoint.index_entries, &chunks))
+    }
+
+    /// Verifies the batches from the segment's current size on, up to a torn end.
+    fn check(
+        &mut self,
+        segment: &mut Segment,
+        index: &mut Index,
+        mut size: u64,
+        next_base: Option<Offset>,
+    ) -> Result<(), Fault> {
+        let checksums = self.checksums(next_base);
+        if checksums {
+            *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), segment.size));
+        }
+        let path = self.path(segment.base);
+        let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
+        // The metadata log can be opened after `LogDir::load`, and its unverified part is small.
+        let is_metadata = &*self.partition.topic == METADATA_TOPIC;
+        if checksums && (self.shared.witness.is_doubted() || is_metadata) {
+            size = sync_failure::drop_cache(&file, &path)?.unwrap_or(size);
+        }
+        // One large read is faster than the kernel's growing read-ahead. This is only a hint.
+        let _ = fadvise(&file, segment.size, None, Advice::WillNeed);
+        let mut window = std::mem::take(&mut self.window);
+        let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);
+        let read = |e| Fault::io("read", &path)(e);
+        // Raft repairs the metadata log. The offsets of a segment that overlaps the one before prove nothing.
+        let may_restore = checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
+        let torn = loop {
+            let position = segment.size;
+            let mut at = scanner.at(position).map_err(read)?;
+            let mut is_sound = match at {
+                At::Batch(header) => {
+                    !checksums || scanner.is_checksum_valid(position, &header).map_err(read)?
+                }
+                _ => false,
+            };
+            let before = self.before();
+            if may_restore
+                && !(is_sound && before.is_continued_by(at))
+                && let Some(header) = header_repair::restore(&mut scanner, position, before).map_err(read)?
+            {
+                header_repair::write(&path, position, &header)?;
+                at = At::Batch(header);
+                is_sound = true;
+            }
+            let mut header = match at {
+                At::Batch(header) => header,
+                At::End => break None,
+                At::Torn(what) => break Some(what),
+                At::OldFormat => {
+                    let what = "a message in a format older than 2: convert the topic with Kafka first";
+                    return Err(Fault::Segment { path, position, what });
+                }
+            };
+            if header.base_offset < self.log_end {
+                break Some("an offset is lower than the one before");
+            }
+            let is_rotten = !is_sound;
+            if is_rotten {
+                let next = scanner.after_rotten(position, &header).map_err(read)?;
+                let next = if is_metadata { None } else { next };
+                let Some(next) = next else { break Some("a checksum is wrong") };
+                // The batch stays for a repair. Reads must verify it, and its timestamp may be wrong.
+                let end = position + header.size_in_bytes() as u64;
+                *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
+                let now = self.shared.clock.wall().0;
+                header.max_timestamp = header.max_timestamp.min(now).max(next.max_timestamp);
+                self.findings.has_damage = true;
+            }
+            if !segment.note(index, &header, self.config.index_interval_bytes) {
+                break Some("an offset is too high for the segment");
+            }
+            if checksums {
+                self.report.checked_bytes += header.size_in_bytes() as u64;
+            }
+            self.log_end = header.next_offset();
+            if header.has_producer_id() || header.is_control() || is_rotten {
+                self.findings.quiet_from = self.log_end;
+            }
+            let epoch = header.partition_leader_epoch;
+            let base = header.base_offset;
+            if self.epochs.last().is_none_or(|&(last, _)| epoch > last) {
+                epochs::assign(&mut self.epochs, epoch, base);
+            }
+            epochs::note_last(&mut self.last_of, epoch, base);
+        };
+        self.window = window;
+        if let Some(what) = torn {
+            tracing::warn!(path = %path.display(), position = segment.size, "the valid batches end at this position: {what}");
+        }
+        Ok(())
+    }
+
+    /// Returns the end of the verified batches, and the leader epoch there.
+    fn before(&self) -> Before {
+        let known = if self.stale { &[][..] } else { self.checkpoint.map_or(&[][..], |known| &known.epochs) };
+        let known = || known[..known.partition_point(|(_, start)| *start <= self.log_end)].last();
+        Before { end: self.log_end, epoch: self.epochs.last().or_else(known).map(|(epoch, _)| *epoch) }
+    }
+
+    /// True if the batches of a segment need a checksum verification.
+    fn checksums(&self, next_base: Option<Offset>) -> bool {
+        match self.shared.start {
+            Start::ForeignClean => false,
+            Start::ForeignUnclean => {
+                let synced = self.shared.texts.recovery_points.get(self.partition).copied().unwrap_or(0);
+                next_base.is_none_or(|end| end > synced)
+            }
+            Start::Clean | Start::Killed => true,
+        }
+    }
+
+    fn created(&self, base: Offset) -> i64 {
+        let known = self.checkpoint.and_then(|c| c.segments.iter().find(|segment| segment.base == base));
+        known.map_or_else(|| self.shared.clock.wall().0, |segment| segment.created)
+    }
+
+    fn path(&self, base: Offset) -> PathBuf {
+        self.dir.join(names::segment(base))
+    }
+
+    /// Returns the rebuilt state. The caller still has to restore log start and epochs.
+    pub(crate) fn into_state(self, listing: &Listing) -> State {
+        let now = self.shared.clock.wall().0;
+        let Some(first) = self.segments.first() else {
+            // There is no file yet. The checkpoint may know the log start.
+            let base = self.checkpoint.filter(|c| c.segments.len() == 1 && c.segments[0].size == 0);
+            return State::empty(base.map_or(0, |c| c.log_end), now);
+        };
+        let mut state = State::empty(first.base, now);
+        // If the last file is unchanged, the checkpoint's log end is right. After a truncation, the log end
+        // can lie behind the last batch.
+        let whole = !self.stale && self.report.truncated_bytes == 0 && self.report.recovered == 0;
+        let unchanged = self.checkpoint.filter(|c| {
+            whole
+                && c.segments.last().map(|segment| segment.base)
+                    == listing.segments.last().map(|&(base, _)| base)
+        });
+        state.log_end = unchanged.map_or(self.log_end, |c| c.log_end.max(self.log_end));
+        let synced = match self.checkpoint {
+            Some(checkpoint) => checkpoint.recovery_point,
+            // `recovery-point-offset-checkpoint` may describe an earlier log of that name, or truncated
+            // batches.
+            None if self.shared.start.ours() => 0,
+            None => self.shared.texts.recovery_points.get(self.partition).copied().unwrap_or(0),
+        };
+        state.recovery_point = synced.clamp(first.base.min(state.log_end), state.log_end);
+        // Removed files come back after a power cut unless the directory is synced.
+        state.names_unsynced =
+            state.recovery_point < state.log_end || self.report.truncated_bytes > 0 || self.stale;
+        state.unsynced_bytes = self.report.checked_bytes;
+        state.aborted_end = self.checkpoint.map_or(0, |known| known.aborted_end.min(state.recovery_point));
+        state.segments = self.segments;
+        state.index = self.index;
+        state.stored = self.stored;
+        state.epochs = self.epochs;
+        state
+    }
+}

@@ -1,0 +1,86 @@
+//! Segment files from before the log start. An operator may have put them back after freeing disk space.
+
+use std::path::Path;
+
+use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicPartition};
+
+use crate::{
+    error::Fault,
+    log::{
+        checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
+        state::NONE,
+    },
+    names,
+    recovery::cleanup::Cleanup,
+    segment::{leftovers::Listing, survey::SegmentFile},
+    store::clean_shutdown::Start,
+};
+
+/// Adds the older files that continue the log to its checkpoint, and takes all other older files out of
+/// `listing`. `deleted` is the log start that the broker has stored before a deletion of its own.
+pub(crate) fn sort_out(
+    (partition, dir, start): (&TopicPartition, &Path, Start),
+    deleted: Option<Offset>,
+    checkpoint: &mut Checkpoint,
+    listing: &mut Listing,
+    cleanup: &mut Cleanup,
+) -> Result<(), Fault> {
+    let first = checkpoint.segments[0].base;
+    let mut older = listing.segments.partition_point(|&(base, _)| base < first);
+    // A log start within a segment is always deliberate. Kafka stores no other.
+    let deleted = deleted.unwrap_or(if checkpoint.log_start > first { checkpoint.log_start } else { 0 });
+    let is_metadata = &*partition.topic == METADATA_TOPIC;
+    while let Some(&(base, size)) = listing.segments[..older].last()
+        && deleted < checkpoint.segments[0].base
+        && !is_metadata
+        && prepend(&SegmentFile { path: dir.join(names::segment(base)), base, size }, checkpoint)?
+    {
+        checkpoint.log_start = deleted.max(base);
+        older -= 1;
+    }
+    // A crash can interrupt a deletion, and a power cut can undo it.
+    let was_deleting = is_metadata || (start == Start::Killed && checkpoint.names_unsynced);
+    let older: Vec<_> = listing.segments.drain(..older).collect();
+    let ends = older.iter().skip(1).map(|&(next, _)| next).chain([checkpoint.segments[0].base]);
+    for (&(base, size), end) in older.iter().zip(ends) {
+        if size == 0 || (was_deleting && (is_metadata || end <= deleted)) {
+            cleanup.removed.push((base, "it lies before the log start"));
+        } else {
+            cleanup.strays.push(base);
+        }
+    }
+    Ok(())
+}
+
+/// Makes `file` the first segment of the checkpoint. Returns false if it is damaged, or does not end where
+/// the log begins.
+fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Fault> {
+    let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
+    let mut end = file.base;
+    let is_intact = file.read(&mut |batch| {
+        epochs.push((batch.header.partition_leader_epoch, batch.header.base_offset));
+        epochs.dedup_by_key(|(epoch, _)| *epoch);
+        end = batch.header.next_offset();
+    })?;
+    let next = checkpoint.segments[0];
+    epochs.extend(&checkpoint.epochs);
+    epochs.dedup_by_key(|(epoch, _)| *epoch);
+    // The epochs of a tiered log reach further back than its files.
+    if checkpoint.epochs.first().is_some_and(|(_, start)| *start <= file.base) {
+        epochs.clone_from(&checkpoint.epochs);
+    }
+    if !is_intact || end != next.base || !epochs.is_sorted() {
+        return Ok(false);
+    }
+    let record = SegmentRecord {
+        base: file.base,
+        size: UNVERIFIED,
+        max_timestamp: NONE,
+        first_timestamp: NONE,
+        ..next
+    };
+    checkpoint.segments.insert(0, record);
+    checkpoint.epochs = epochs;
+    checkpoint.forget_producers();
+    Ok(true)
+}

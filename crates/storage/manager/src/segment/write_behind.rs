@@ -1,0 +1,195 @@
+//! Starts to write appended bytes to the disk soon, in the background. The pages stay cached (docs/adr/0050).
+//!
+//! The kernel waits up to 30 seconds, and then keeps a slow disk busy for long. In a cgroup of version 1,
+//! unwritten pages also fill the whole limit, and each allocation of the process then waits for the disk.
+
+use std::{
+    collections::VecDeque,
+    fs::File,
+    io,
+    os::fd::AsRawFd,
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use ottla_service::Alarm;
+use parking_lot::Mutex;
+
+use crate::segment::file_cache::Handle;
+
+/// Unwritten bytes of one segment from which its write-back starts. Larger bursts would delay syncs.
+const FULL: i64 = 2 << 20;
+
+/// The segments of a log dir whose write-back has not started yet. Bytes count here even after a sync.
+#[derive(Default)]
+pub struct WriteBehind {
+    writer: OnceLock<Writer>,
+    /// Unwritten bytes of all segments. Deleted segments count until the queue is empty.
+    total: AtomicI64,
+    queue: Mutex<Queue>,
+}
+
+/// The thread that starts write-backs.
+struct Writer {
+    alarm: Arc<Alarm>,
+    /// Unwritten bytes of all segments from which the oldest are written.
+    limit: i64,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Segments that have reached [`FULL`].
+    full: VecDeque<Weak<Handle>>,
+    /// All segments, in the order of their first unwritten byte.
+    oldest: VecDeque<Weak<Handle>>,
+}
+
+impl Queue {
+    fn len(&self) -> usize {
+        self.full.len() + self.oldest.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+impl WriteBehind {
+    /// Lets appends ring `alarm` when [`start_due`](Self::start_due) has work. `limit` is the number of bytes
+    /// that may stay unwritten. Call [`start_all`](Self::start_all) at intervals, which empties the queue.
+    pub fn enable(&self, alarm: Arc<Alarm>, limit: usize) {
+        self.writer.get_or_init(|| Writer { alarm, limit: i64::try_from(limit).unwrap_or(i64::MAX) });
+    }
+
+    /// Counts an append. Most calls take no lock.
+    pub(crate) fn appended(&self, handle: &Arc<Handle>, bytes: usize) {
+        let Some(writer) = self.writer.get() else { return };
+        let bytes = bytes as i64;
+        let reaches = |before: i64, limit: i64| before < limit && before + bytes >= limit;
+        let total = self.total.fetch_add(bytes, Ordering::Relaxed);
+        let own = handle.unwritten.fetch_add(bytes, Ordering::Relaxed);
+        if reaches(own, FULL) {
+            self.queue.lock().full.push_back(Arc::downgrade(handle));
+        } else if own == 0 {
+            self.queue.lock().oldest.push_back(Arc::downgrade(handle));
+        }
+        if reaches(own, FULL) || reaches(total, writer.limit) {
+            writer.alarm.ring();
+        }
+    }
+
+    /// Starts the write-back of full segments, and of the oldest ones while the limit is near. Waits while
+    /// the disk's queue is full. Ends early if the alarm is stopped.
+    pub fn start_due(&self) {
+        // The gap lets the thread sleep between small segments.
+        self.start(self.writer.get().map_or(0, |writer| writer.limit - writer.limit / 16));
+    }
+
+    /// Starts the write-back of all segments that wait now.
+    pub fn start_all(&self) {
+        self.start(i64::MIN);
+    }
+
+    /// Starts write-backs until at most `keep` bytes are unwritten and no segment is full. Leaves later
+    /// appends to the next call, so that the thread gets to its other work.
+    fn start(&self, keep: i64) {
+        let Some(writer) = self.writer.get() else { return };
+        let waiting = self.queue.lock().len();
+        let due = std::iter::from_fn(|| self.next(keep)).take(waiting + 1);
+        for handle in due.take_while(|_| !writer.alarm.is_stopped()).filter_map(|handle| handle.upgrade()) {
+            let bytes = handle.unwritten.swap(0, Ordering::Relaxed);
+            self.total.fetch_sub(bytes, Ordering::Relaxed);
+            if bytes > 0
+                && let Some(file) = handle.open_file()
+            {
+                // The kernel writes the pages later in any case, and the next sync reports failed writes.
+                let _ = start_write_back(&file);
+            }
+        }
+        if self.total.load(Ordering::Relaxed) >= writer.limit {
+            writer.alarm.ring();
+        }
+    }
+
+    fn next(&self, keep: i64) -> Option<Weak<Handle>> {
+        let mut queue = self.queue.lock();
+        if queue.is_empty() {
+            self.total.store(0, Ordering::Relaxed);
+        }
+        let is_over = self.total.load(Ordering::Relaxed) > keep;
+        queue.full.pop_front().or_else(|| if is_over { queue.oldest.pop_front() } else { None })
+    }
+}
+
+impl std::fmt::Debug for WriteBehind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WriteBehind").field("total", &self.total).finish_non_exhaustive()
+    }
+}
+
+/// Starts to write the dirty pages of a file. Unlike a sync, this commits no journal and takes no error.
+#[expect(unsafe_code, reason = "no library has a safe call for this; see SAFETY")]
+fn start_write_back(file: &File) -> io::Result<()> {
+    // SAFETY: the call takes no pointer, and `file` is open.
+    let done = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KIB: usize = 1 << 10;
+
+    fn with_limit(limit: usize) -> WriteBehind {
+        let behind = WriteBehind::default();
+        behind.enable(Arc::default(), limit);
+        behind
+    }
+
+    fn unwritten(handles: &[Arc<Handle>; 3]) -> [usize; 3] {
+        handles.each_ref().map(|handle| handle.unwritten.load(Ordering::Relaxed) as usize / KIB)
+    }
+
+    #[test]
+    fn starts_a_segment_when_it_is_full() {
+        let behind = with_limit(64 << 20);
+        let handles = [0, 1, 2].map(Handle::new);
+        for (handle, kib) in handles.iter().zip([1, 1024, 1023]) {
+            behind.appended(handle, kib * KIB);
+            behind.appended(handle, kib * KIB);
+        }
+        behind.start_due();
+        assert_eq!(unwritten(&handles), [2, 0, 2046]);
+        behind.start_all();
+        assert_eq!(unwritten(&handles), [0; 3]);
+        assert!(behind.queue.lock().oldest.is_empty());
+    }
+
+    #[test]
+    fn starts_the_oldest_segments_when_the_limit_is_reached() {
+        let behind = with_limit(100 * KIB);
+        let handles = [0, 1, 2].map(Handle::new);
+        handles.iter().for_each(|handle| behind.appended(handle, 40 * KIB));
+        behind.start_due();
+        assert_eq!(unwritten(&handles), [0, 40, 40]);
+        behind.appended(&handles[0], 40 * KIB);
+        behind.start_due();
+        assert_eq!(unwritten(&handles), [40, 0, 40]);
+    }
+
+    #[test]
+    fn forgets_the_bytes_of_deleted_segments() {
+        let behind = with_limit(100 * KIB);
+        behind.appended(&Handle::new(0), 200 * KIB);
+        behind.start_due();
+        assert_eq!(behind.total.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn asks_the_kernel_without_an_error() {
+        start_write_back(&tempfile::tempfile().expect("a file")).expect("starts");
+    }
+}

@@ -1,0 +1,186 @@
+//! Detects how the last run ended, and marks the beginning and the end of this one.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+
+use rustix::{
+    fs::{FlockOperation, fcntl_lock, flock},
+    io::Errno,
+};
+
+use crate::{
+    disk::text,
+    error::Fault,
+    names,
+    store::{Family, Store, codec::Reader},
+};
+
+/// How the last run ended, which decides whether the store's checkpoints are valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// Ottla ran last and shut down cleanly. Checkpoints are valid up to their recovery points, which are the
+    /// log ends for closed logs.
+    Clean,
+    /// Ottla ran last and has crashed. Checkpoints are valid up to their recovery points.
+    Killed,
+    /// Kafka ran last and shut down cleanly. Checkpoints are invalid, but segments are intact.
+    ForeignClean,
+    /// Kafka ran last and was killed, or the store is new. Checkpoints are invalid, and segments must be
+    /// verified.
+    ForeignUnclean,
+}
+
+impl Start {
+    /// True if Ottla ran last, not Kafka.
+    pub(crate) fn ours(self) -> bool {
+        matches!(self, Self::Clean | Self::Killed)
+    }
+}
+
+/// The record about the log dir in the store.
+#[derive(Debug, PartialEq, Eq)]
+struct Run {
+    /// Inode and modification time of the clean-shutdown marker; `None` while the broker runs.
+    marker: Option<(u64, i64)>,
+}
+
+impl Run {
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut out = vec![1, u8::from(self.marker.is_some())];
+        let (inode, time) = self.marker.unwrap_or_default();
+        out.extend_from_slice(&inode.to_le_bytes());
+        out.extend_from_slice(&time.to_le_bytes());
+        out
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        (reader.u8()? == 1).then_some(())?;
+        let clean = reader.u8()? == 1;
+        let marker = (reader.u64()?, reader.i64()?);
+        Some(Self { marker: clean.then_some(marker) })
+    }
+}
+
+/// Locks the directory: `flock` excludes other Ottla processes, a POSIX lock excludes Kafka.
+pub(crate) fn lock(dir: &Path) -> Result<File, Fault> {
+    let path = dir.join(names::LOCK);
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .read(true)
+        .write(true)
+        .open(&path)
+        .map_err(Fault::io("open", &path))?;
+    let locked = flock(&file, FlockOperation::NonBlockingLockExclusive)
+        .and_then(|()| fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive));
+    match locked {
+        Ok(()) => Ok(file),
+        Err(Errno::AGAIN | Errno::ACCESS) => Err(Fault::Locked { path: dir.to_path_buf() }),
+        Err(errno) => Err(Fault::os("lock", &path)(errno)),
+    }
+}
+
+/// State at the beginning of a run.
+pub(crate) struct Beginning {
+    pub(crate) start: Start,
+    /// Broker epoch from the clean-shutdown marker.
+    pub(crate) broker_epoch: Option<i64>,
+}
+
+/// Detects how the last run ended, records the new run, and removes the clean-shutdown marker.
+pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
+    let path = dir.join(names::CLEAN_SHUTDOWN);
+    let marker = marker_of(&path)?;
+    let broker_epoch = match text::read_optional(&path)? {
+        Some(text) => parse_marker(&text),
+        None => None,
+    };
+    let last = store.get(Family::Index, names::DIR_KEY)?.and_then(|bytes| Run::from_bytes(&bytes));
+    let start = match (last, marker) {
+        (Some(Run { marker: Some(ours) }), Some(found)) if ours == found => Start::Clean,
+        (_, Some(_)) => Start::ForeignClean,
+        (Some(Run { marker: None }), None) => Start::Killed,
+        (_, None) => Start::ForeignUnclean,
+    };
+    let mut changes = store.changes();
+    changes.put(Family::Index, names::DIR_KEY, &Run { marker: None }.to_bytes());
+    if !start.ours() {
+        // Kafka has changed the files since. Delete the checkpoints, or a start after a kill would use them.
+        changes.delete_range(Family::Index, names::CHECKPOINTS.start, names::CHECKPOINTS.end);
+        changes.delete_range(Family::Index, names::LOSSES.start, names::LOSSES.end);
+    }
+    if marker.is_some() {
+        // Synced, because a power cut could otherwise restore the record of the clean shutdown.
+        changes.commit_synced()?;
+        fs::remove_file(&path).map_err(Fault::io("remove", &path))?;
+        text::sync_path(dir)?;
+    } else {
+        changes.commit()?;
+    }
+    // Each clean shutdown writes the recovery points. Without them, nothing shows whether logs are missing.
+    let is_proven = start == Start::Clean || dir.join(names::RECOVERY_POINTS).exists();
+    Ok(Beginning { start, broker_epoch: if is_proven { broker_epoch } else { None } })
+}
+
+/// Writes the clean-shutdown marker, and records that Ottla wrote it.
+pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), Fault> {
+    let marker = mark(dir, broker_epoch)?;
+    let mut changes = store.changes();
+    changes.put(Family::Index, names::DIR_KEY, &Run { marker }.to_bytes());
+    changes.commit_synced()
+}
+
+/// Writes the clean-shutdown marker. Without a record in the store, it counts as Kafka's.
+pub(crate) fn mark(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, Fault> {
+    let path = dir.join(names::CLEAN_SHUTDOWN);
+    let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
+    text::replace(&path, text.as_bytes(), true)?;
+    marker_of(&path)
+}
+
+fn marker_of(path: &Path) -> Result<Option<(u64, i64)>, Fault> {
+    match fs::metadata(path) {
+        Ok(found) => Ok(Some((
+            found.ino(),
+            found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()),
+        ))),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(e) => Err(Fault::io("read the time of", path)(e)),
+    }
+}
+
+/// Parses the number after `"brokerEpoch":`.
+fn parse_marker(text: &str) -> Option<i64> {
+    let (_, rest) = text.split_once("\"brokerEpoch\"")?;
+    let number = rest.trim_start_matches([':', ' ']);
+    number.split([',', '}', ' ']).next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_run_record_and_marker() {
+        for run in [Run { marker: None }, Run { marker: Some((7, -5)) }] {
+            assert_eq!(Run::from_bytes(&run.to_bytes()), Some(run));
+        }
+        assert_eq!(Run::from_bytes(&[1, 0]), None);
+        assert_eq!(parse_marker("{\"version\":0,\"brokerEpoch\":17}"), Some(17));
+        assert_eq!(parse_marker(""), None);
+    }
+
+    #[test]
+    fn refuses_a_second_lock() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let first = lock(dir.path()).expect("locks");
+        assert!(matches!(lock(dir.path()), Err(Fault::Locked { .. })));
+        drop(first);
+        lock(dir.path()).expect("locks again");
+    }
+}

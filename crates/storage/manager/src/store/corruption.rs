@@ -1,0 +1,82 @@
+//! Replaces a store that cannot be opened.
+//!
+//! The damaged store is renamed, and a new one is created. The broker keeps running, because the store can be
+//! rebuilt. Indexes, producers and recovery points come from the segments, as for a directory that Kafka
+//! wrote. Log start offsets come from Kafka's `log-start-offset-checkpoint`. Raft's log is lost with the
+//! store; a voter gets it back from its metadata log or from the other voters (ADR 0009 and 0025).
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    error::Fault,
+    names,
+    store::{MARK, Store, failure::StoreFailure},
+};
+
+/// Opens the store of the log dir `dir`, and replaces it if it is damaged. `wall` makes the old store's new
+/// name unique.
+pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
+    let path = dir.join(names::STORE);
+    let why = match find_damage(&path)? {
+        Some(why) => why,
+        None => match open_intact(&path) {
+            Err(Fault::Store { source, .. }) if StoreFailure::of(&source) == StoreFailure::Corrupt => {
+                source.to_string()
+            }
+            Err(fault) => return Err(fault),
+            Ok(Ok(store)) => return Ok(store),
+            Ok(Err(table)) => format!("{} is missing or cut", table.display()),
+        },
+    };
+    let to = dir.join(names::damaged_store(wall));
+    fs::rename(&path, &to).map_err(Fault::io("rename", &path))?;
+    tracing::warn!(
+        "The index store {} is damaged ({why}). It was renamed to {} and may be deleted. A new store is built from \
+         the segments, which makes this start slow. Log start offsets come from the last \
+         {}",
+        path.display(),
+        to.display(),
+        names::LOG_STARTS
+    );
+    Store::open(&path)
+}
+
+/// Opens a store and checks its tables, which RocksDB does not do. Returns a table that is missing or cut.
+fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
+    let store = Store::open(path)?;
+    match store.lost_table()? {
+        Some(table) => Ok(Err(table)),
+        None => store.verify().map(|()| Ok(store)),
+    }
+}
+
+/// Returns damage that RocksDB does not report. Without the file `CURRENT`, RocksDB would create a new store
+/// and delete the old files.
+fn find_damage(store: &Path) -> Result<Option<String>, Fault> {
+    if is_file(&store.join(MARK)) {
+        return Ok(Some("an earlier run could not read it".into()));
+    }
+    if is_file(&store.join("CURRENT")) {
+        return Ok(None);
+    }
+    let entries = match fs::read_dir(store) {
+        Ok(entries) => entries,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(e) => return Err(Fault::io("list", store)(e)),
+    };
+    for entry in entries {
+        let name = entry.map_err(Fault::io("list", store))?.file_name();
+        // A new store gets `CURRENT` before its first table. So a table without `CURRENT` means damage.
+        if Path::new(&name).extension().is_some_and(|kind| kind == "sst" || kind == "log") {
+            return Ok(Some("its file CURRENT is missing".into()));
+        }
+    }
+    Ok(None)
+}
+
+fn is_file(path: &PathBuf) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.is_file())
+}
