@@ -9,7 +9,7 @@ use ottla_replica_manager::Replica;
 use ottla_types::TopicId;
 use tokio::time::{Instant, sleep};
 
-use super::{Appender, Appending, Written, uses_ids};
+use super::{Appender, Written, appending::Appending, uses_ids};
 use crate::{RequestContext, topics::topic_ref::TopicRef};
 
 /// Time between two looks at a hung disk.

@@ -12,7 +12,7 @@ use ottla_records::validate::Inspector;
 use ottla_replica_manager::{AppendOptions, Appended, ProduceRefusal, Replica};
 use ottla_types::ErrorCode;
 
-use super::{Appender, Appending};
+use super::{Appender, appending::Appending};
 
 /// Checks batches against the schemas of the registry.
 pub trait SchemaChecks: Send + Sync {

@@ -1,0 +1,266 @@
+//! The loop over the partitions of a Produce request.
+//!
+//! Each batch is checked and then appended, refused or postponed. Its outcome becomes part of the response.
+
+use std::{collections::HashSet, sync::atomic::Ordering};
+
+use ottla_codec::{
+    StrBytes,
+    messages::{
+        TopicName,
+        produce_request::{PartitionProduceData, TopicProduceData},
+        produce_response::{BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse},
+    },
+};
+use ottla_net::blocking::{TimeSlice, block_in_place_if};
+use ottla_records::{
+    BatchHeader,
+    validate::{check_format, is_transactional},
+};
+use ottla_replica_core::refused::{Refused, Stream};
+use ottla_replica_manager::{AppendOptions, Appended, HostedTopic, ProduceRefusal};
+use ottla_storage_core::Origin;
+use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId};
+use tracing::debug;
+
+use super::{
+    Appender, Written, failed, name_leaders, protected,
+    transaction::{self, Joined, adds_partitions},
+    uses_ids,
+};
+use crate::{
+    RequestContext, api::ottla_schemas::is_owned_by_registry, repeats::merge_repeats,
+    topics::topic_ref::TopicRef,
+};
+
+/// Size in bytes of a partition's records above which their append leaves the worker.
+const LONG_APPEND: usize = 4 << 20;
+
+/// Bytes of reasons for invalid records in a response. Beyond them, further batches get only an error code.
+/// The reason for a record can be a hundred times as long as the record.
+const MAX_REASON_BYTES: usize = 1 << 20;
+
+/// A request while its partitions are appended.
+pub(super) struct Appending<'a> {
+    pub(super) handler: &'a Appender,
+    pub(super) ctx: &'a RequestContext,
+    /// The result of the wait of postponed batches. `None` before it.
+    pub(super) waited: Option<Result<(), String>>,
+    pub(super) written: Written,
+}
+
+impl Appending<'_> {
+    /// Appends to the partitions of a topic in order. Long work leaves the worker.
+    pub(super) fn topic(&mut self, topic: TopicProduceData, slice: &TimeSlice) {
+        let TopicProduceData { name, topic_id, partition_data, .. } = topic;
+        let id = TopicId(topic_id);
+        let replicas = &self.handler.replicas;
+        let hosted = TopicRef::new(uses_ids(self.ctx.api_version), id, &name).hosted(replicas);
+        let mut partitions = Vec::with_capacity(partition_data.len());
+        slice.for_each(last_of_each(partition_data), |partition| {
+            let place = (self.written.response.responses.len(), partitions.len());
+            partitions.push(self.respond(hosted.as_deref(), (id, &name), partition, place));
+        });
+        self.written.response.responses.push(
+            TopicProduceResponse::default()
+                .with_name(name)
+                .with_topic_id(topic_id)
+                .with_partition_responses(partitions),
+        );
+    }
+
+    /// Appends or postpones a batch, and returns its part of the response, which belongs at `place`.
+    pub(super) fn respond(
+        &mut self,
+        hosted: Option<&HostedTopic>,
+        topic: (TopicId, &TopicName),
+        partition: PartitionProduceData,
+        place: (usize, usize),
+    ) -> PartitionProduceResponse {
+        let index = partition.index;
+        let is_long = partition.records.as_ref().is_some_and(|records| records.len() > LONG_APPEND);
+        match block_in_place_if(is_long, || self.partition(hosted, topic, &partition)) {
+            Ok(appended) => {
+                if appended.ticket.ready() != Some(ErrorCode::NONE) {
+                    self.written.places.push(place);
+                    self.written.tickets.push(appended.ticket);
+                }
+                PartitionProduceResponse::default()
+                    .with_index(index)
+                    .with_base_offset(appended.base_offset)
+                    .with_log_append_time_ms(appended.log_append_time)
+                    .with_log_start_offset(appended.log_start)
+            }
+            Err(refusal) if refusal.code == ErrorCode::OPERATION_NOT_ATTEMPTED => {
+                self.written.postponed.replicas.extend(hosted.and_then(|it| it.partition(index)).cloned());
+                self.written.postponed.batches.push((place, partition));
+                failed(index, refusal.code)
+            }
+            Err(mut refusal) => {
+                self.written.failed = true;
+                if self.written.reason_bytes > MAX_REASON_BYTES && !refusal.record_errors.is_empty() {
+                    refusal.record_errors = Vec::new();
+                    refusal.message = None;
+                }
+                let reasons = refusal.record_errors.iter().filter_map(|(_, reason)| reason.as_ref());
+                self.written.reason_bytes += reasons.map(String::len).sum::<usize>();
+                refusal_response(index, refusal)
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> Written {
+        let Self { handler, ctx, mut written, .. } = self;
+        if written.failed {
+            name_leaders(&mut written.response, &handler.replicas.image(), ctx.api_version, &ctx.listener);
+        }
+        if written.postponed.batches.is_empty() {
+            // The tail cache counts the frame while a pin exists.
+            written.frame = None;
+            written.joined = Joined::default();
+        }
+        written
+    }
+
+    /// Appends a batch. If this fails, the client may get the error of an earlier refused batch.
+    ///
+    /// If the partition does not know the producer, the batch may start with any sequence number. The batch
+    /// is refused only if an earlier refusal shows that batches before it are missing.
+    fn partition(
+        &self,
+        hosted: Option<&HostedTopic>,
+        topic: (TopicId, &TopicName),
+        partition: &PartitionProduceData,
+    ) -> Result<Appended, ProduceRefusal> {
+        // Producers without acks=all accept lost batches, so a gap does not matter.
+        let origin = if self.written.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
+        let refusal = match self.append(hosted, topic, partition, origin) {
+            Ok(appended) => return Ok(appended),
+            Err(refusal) => self.explain(refusal, topic, partition),
+        };
+        if refusal.code != ErrorCode::UNKNOWN_PRODUCER_ID {
+            return Err(refusal);
+        }
+        // Each transaction of a new client has its own epoch, which begins with sequence 0 (KIP-890). So a
+        // batch is missing.
+        let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
+        let begins_transaction =
+            replica.is_some_and(|replica| self.written.joined.contains_key(replica.name()));
+        if begins_transaction && adds_partitions(self.ctx.api_version) {
+            return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
+        }
+        // The client would count an earlier refused batch as written if this one were appended.
+        if self.ctx.now.0 < self.ctx.client.unknown_refusals_until.load(Ordering::Relaxed) {
+            return Err(ProduceRefusal::no_memory());
+        }
+        self.append(hosted, topic, partition, Origin::Client)
+            .map_err(|refusal| self.explain(refusal, topic, partition))
+    }
+
+    /// Returns the refusal that the client gets, which may be that of an earlier batch.
+    fn explain(
+        &self,
+        refusal: ProduceRefusal,
+        (id, name): (TopicId, &TopicName),
+        partition: &PartitionProduceData,
+    ) -> ProduceRefusal {
+        let mut known = self.handler.refused.lock();
+        if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
+            // A flood of new producers must not displace the refusals of other producers.
+            let until = self.ctx.now.plus(Refused::REMEMBERED_MS);
+            self.ctx.client.unknown_refusals_until.store(until.0, Ordering::Relaxed);
+            return refusal;
+        }
+        // Each partition gets a copy. The start of a huge name shows that no topic has it.
+        let name = &name.as_str()[..name.floor_char_boundary(2 * MAX_TOPIC_NAME)];
+        let stream = || Stream {
+            connection: self.ctx.connection,
+            topic: (id, name.into()),
+            partition: partition.index,
+        };
+        let header = partition.records.as_deref().and_then(|batch| BatchHeader::parse(batch).ok());
+        let Some(header) = header.filter(|header| header.records_count > 0) else { return refusal };
+        let code =
+            known.answer(self.ctx.now, stream, &(&header).into(), refusal.code, refusal.epoch_if_no_appends);
+        ProduceRefusal { code, ..refusal }
+    }
+
+    /// Appends the batch after the same checks as in Kafka. The order of the checks decides the error.
+    fn append(
+        &self,
+        hosted: Option<&HostedTopic>,
+        (id, name): (TopicId, &TopicName),
+        partition: &PartitionProduceData,
+        origin: Origin,
+    ) -> Result<Appended, ProduceRefusal> {
+        let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
+        let Some(replica) = replica else {
+            let image = self.handler.replicas.image();
+            let topic = TopicRef::new(uses_ids(self.ctx.api_version), id, name);
+            return Err(ProduceRefusal::code(topic.absent(&image, partition.index)));
+        };
+        let Some(records) = &partition.records else {
+            return Err(ProduceRefusal::code(ErrorCode::INVALID_RECORD));
+        };
+        check_format(records, self.ctx.api_version).map_err(|refusal| {
+            debug!("{}: refused a batch: {}", replica.name(), refusal.message);
+            ProduceRefusal::code(refusal.code)
+        })?;
+        if !matches!(self.written.acks, -1..=1) {
+            return Err(ProduceRefusal::code(ErrorCode::INVALID_REQUIRED_ACKS));
+        }
+        protected::check(self.ctx, &replica.name().topic).map_err(ProduceRefusal::code)?;
+        if is_owned_by_registry(&self.handler.replicas, &replica.name().topic) {
+            let message = Some("Only the schema registry writes to this topic. Use its HTTP API".to_owned());
+            return Err(ProduceRefusal {
+                message,
+                ..ProduceRefusal::code(ErrorCode::INVALID_TOPIC_EXCEPTION)
+            });
+        }
+        if let Some(Err(error)) = self.written.joined.get(replica.name()) {
+            return Err(transaction::refusal(*error, self.ctx.api_version));
+        }
+        let options = AppendOptions {
+            acks: self.written.acks,
+            origin,
+            version: self.ctx.api_version,
+            frame: self.written.frame.as_ref(),
+            leader_epoch: None,
+        };
+        self.append_checked(replica, records, &options).map_err(|refusal| {
+            if refusal.code == ErrorCode::KAFKA_STORAGE_ERROR
+                && self.waited.is_none()
+                && replica.awaits_disk()
+            {
+                return ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED);
+            }
+            // A partition can need a verification that it did not need when the request came, as after an
+            // election. The producer has made no mistake then, and its retry is verified.
+            let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
+                && is_transactional(records)
+                && !self.written.joined.contains_key(replica.name());
+            if was_skipped { ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER) } else { refusal }
+        })
+    }
+}
+
+fn refusal_response(index: i32, refusal: ProduceRefusal) -> PartitionProduceResponse {
+    let errors = refusal.record_errors.into_iter().map(|(at, message)| {
+        BatchIndexAndErrorMessage::default()
+            .with_batch_index(at)
+            .with_batch_index_error_message(message.map(StrBytes::from_string))
+    });
+    failed(index, refusal.code)
+        .with_log_start_offset(refusal.log_start)
+        .with_error_message(refusal.message.map(StrBytes::from_string))
+        .with_record_errors(errors.collect())
+}
+
+/// Removes duplicate partitions. As in Kafka, the first position and the last batch count.
+fn last_of_each(partitions: Vec<PartitionProduceData>) -> Vec<PartitionProduceData> {
+    let mut seen = HashSet::new();
+    if partitions.len() < 2 || partitions.iter().all(|partition| seen.insert(partition.index)) {
+        return partitions;
+    }
+    merge_repeats(partitions, |partition| partition.index, |first, last| *first = last)
+}
