@@ -1,10 +1,11 @@
-//! Work that appends leave to the upkeep thread: syncs for `flush.ms`, and checkpoints.
+//! Work that replicas leave to the upkeep thread: syncs for `flush.ms`, checkpoints, and retries of writes
+//! that the store has refused.
 
 use std::{
     collections::BTreeMap,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -12,8 +13,14 @@ use ottla_service::Alarm;
 use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
 
+/// A replica as its log dir sees it. The trait keeps log dirs independent of the replicas that they hold.
+pub(crate) trait SyncTarget: Send + Sync {
+    /// Syncs the log, as planned.
+    fn sync(&self);
+}
+
 /// Replicas (`T`) to sync, and the amount of data since the last checkpoint.
-pub(crate) struct Agenda<T> {
+pub(crate) struct Agenda<T: ?Sized> {
     alarm: Arc<Alarm>,
     syncs: Mutex<BTreeMap<(Millis, TopicPartitionId), Weak<T>>>,
     /// Bytes appended since the last checkpoint. A start after a crash verifies them, even if they are
@@ -22,7 +29,7 @@ pub(crate) struct Agenda<T> {
     checkpoint_bytes: u64,
 }
 
-impl<T> Agenda<T> {
+impl<T: ?Sized> Agenda<T> {
     /// `alarm` wakes the upkeep thread. A checkpoint is due after `checkpoint_bytes` of appends.
     pub(crate) fn new(alarm: Arc<Alarm>, checkpoint_bytes: u64) -> Self {
         Self { alarm, syncs: Mutex::default(), unchecked: AtomicU64::new(0), checkpoint_bytes }
@@ -48,10 +55,10 @@ impl<T> Agenda<T> {
 
     /// Plans to sync a replica at the time `at`. The caller ensures that a replica has at most one planned
     /// sync.
-    pub(crate) fn plan_sync(&self, at: Millis, id: TopicPartitionId, replica: &Arc<T>) {
+    pub(crate) fn plan_sync(&self, at: Millis, id: TopicPartitionId, replica: Weak<T>) {
         let mut syncs = self.syncs.lock();
         let sooner = syncs.first_key_value().is_none_or(|((first, _), _)| at < *first);
-        syncs.insert((at, id), Arc::downgrade(replica));
+        syncs.insert((at, id), replica);
         drop(syncs);
         if sooner {
             self.alarm.ring();
@@ -74,6 +81,22 @@ impl<T> Agenda<T> {
     }
 }
 
+/// Tells whether the store of a log dir may lack the loss of a replica.
+#[derive(Default)]
+pub(crate) struct Unstored(AtomicBool);
+
+impl Unstored {
+    /// Plans a retry unless the fact `is_stored`.
+    pub(crate) fn note(&self, is_stored: bool) {
+        self.0.fetch_or(!is_stored, Ordering::AcqRel);
+    }
+
+    /// Returns true if a retry is planned, and clears the plan.
+    pub(crate) fn take(&self) -> bool {
+        self.0.swap(false, Ordering::AcqRel)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -90,7 +113,7 @@ mod tests {
             agenda.plan_sync(
                 Millis(**replica),
                 TopicPartitionId { topic: TopicId::ZERO, partition },
-                replica,
+                Arc::downgrade(replica),
             );
         }
         assert_eq!(agenda.next(), Some(Millis(10)));

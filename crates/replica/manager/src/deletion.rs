@@ -11,9 +11,6 @@ use crate::{
     ticket::Pending,
 };
 
-/// DeleteRecords requests that wait until all replicas have deleted the records before an offset.
-pub(crate) type WaitingDeletions = Vec<(Offset, Arc<Pending>)>;
-
 /// Deletes records. See `ReplicaManager::delete_records`.
 pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
     let mut results: Vec<_> =

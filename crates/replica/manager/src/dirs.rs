@@ -23,11 +23,12 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
-    Replica, ReplicaOptions,
-    agenda::Agenda,
-    disk_space::DiskSpace,
+    ReplicaOptions,
+    agenda::{Agenda, SyncTarget, Unstored},
+    free_space::DiskSpace,
     hang::{Activity, DiskState},
-    producers::ProducerMemory,
+    producer_state::ProducerMemory,
+    refill_requests,
     settings::is_cordoned,
     slow_calls::DiskCall,
     sync::Syncer,
@@ -41,16 +42,14 @@ pub(crate) struct Dir {
     pub(crate) syncer: Syncer,
     pub(crate) acks_all_fsync: AcksAllFsync,
     /// Work that appends leave to the upkeep thread.
-    pub(crate) agenda: Agenda<Replica>,
+    pub(crate) agenda: Agenda<dyn SyncTarget>,
     pub(crate) activity: Activity,
     pub(crate) threads: Threads,
     pub(crate) counts: Counts,
     /// All dirs share this memory.
     pub(crate) producer_memory: ProducerMemory,
-    /// Set if this broker has tiered storage.
-    pub(crate) remote: std::sync::OnceLock<std::sync::Weak<dyn crate::RemoteLogs>>,
-    pub(crate) refills: crate::refills::Requests,
-    pub(crate) unstored: crate::unstored::Unstored,
+    pub(crate) refills: refill_requests::Requests,
+    pub(crate) unstored: Unstored,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     /// Leaders whose reassignment waits for a scrub.
@@ -134,7 +133,6 @@ impl Dir {
             threads,
             counts: Counts::default(),
             producer_memory: ProducerMemory::new(options, clock),
-            remote: std::sync::OnceLock::new(),
             refills: Default::default(),
             unstored: Default::default(),
             suspects: Mutex::default(),
@@ -180,6 +178,17 @@ impl Dir {
 
     pub(crate) fn take_suspects(&self) -> BTreeSet<(TopicPartitionId, Offset)> {
         std::mem::take(&mut self.suspects.lock())
+    }
+
+    /// Notes that the loss of a replica has changed. The registry must have the replica.
+    pub(crate) fn loss_changed(&self, id: TopicPartitionId) {
+        self.refills.changed.lock().insert(id);
+        self.threads.scrub.alarm.ring();
+    }
+
+    /// Notes that the dir has a new [`OldLog`](ottla_storage::OldLog).
+    pub(crate) fn old_log_added(&self) {
+        self.refills.is_listed.store(false, Ordering::Release);
     }
 
     pub(crate) fn is_offline(&self) -> bool {

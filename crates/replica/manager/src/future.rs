@@ -14,7 +14,10 @@ use ottla_storage::{Fault, Log, LogReader, ReadError};
 use ottla_types::Offset;
 use parking_lot::Mutex;
 
-use crate::dirs::Dir;
+use crate::{
+    dirs::Dir,
+    producer_state::{self, ABORTED_STEP},
+};
 
 /// Maximum number of bytes to copy at a time. A truncation of the partition waits for one such copy.
 pub(crate) const CHUNK: usize = 1 << 20;
@@ -186,13 +189,12 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     log.follow_start(&source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
     log.set_loss(partition.loss()).map_err(CopyError::Write)?;
     let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());
-    for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(crate::producers::ABORTED_STEP)
-    {
+    for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(ABORTED_STEP) {
         log.store_aborted(step).map_err(CopyError::Write)?;
     }
     log.update_config(Arc::clone(old.config()));
     log.set_high_watermark(partition.high_watermark());
-    log.set_producer_snapshot(end, crate::load::snapshot_of(partition));
+    log.set_producer_snapshot(end, producer_state::snapshot_of(partition));
     log.flush().map(drop).map_err(CopyError::Write)
 }
 

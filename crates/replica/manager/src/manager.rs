@@ -277,9 +277,7 @@ impl ReplicaManager {
 
     /// Connects the replicas to tiered storage. Only the first call has an effect.
     pub fn use_remote(&self, remote: std::sync::Weak<dyn crate::RemoteLogs>) {
-        for dir in self.parts.dirs.opened() {
-            dir.remote.get_or_init(|| remote.clone());
-        }
+        self.parts.registry.remote.get_or_init(|| remote);
     }
 
     /// Holds doubtful replicas of these untiered topics like tiered ones. Call it before the first image.

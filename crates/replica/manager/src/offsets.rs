@@ -8,56 +8,7 @@ use ottla_storage::TimestampHit;
 use ottla_storage_core::LeaderEpochs;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
-use crate::{ReadAs, RemoteLogs, Replica};
-
-/// The end of the records that a query considers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Isolation {
-    /// The high watermark.
-    Uncommitted,
-    /// The last stable offset.
-    Committed,
-    /// The log end, for replicas and tools.
-    Replica,
-    /// The log end, also of a follower. Tools compare replicas with it.
-    AnyReplica,
-}
-
-/// A query for an offset, with the special timestamp of the request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OffsetQuery {
-    /// The end offset (-1).
-    Latest,
-    /// The first offset (-2).
-    Earliest,
-    /// The first offset on the leader's disk (-4, KIP-405).
-    EarliestLocal,
-    /// The first record with the greatest timestamp (-3, KIP-734). As in Kafka, only local records count.
-    MaxTimestamp,
-    /// The last offset in remote storage (-5, KIP-1005).
-    LastCopied,
-    /// The first offset of a tiered partition that is not in remote storage yet (-6, KIP-1023). As in Kafka,
-    /// there is none if all records are.
-    FirstUncopied,
-    /// The first record with this timestamp in ms or a later one.
-    At(i64),
-}
-
-/// The answer to a query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundOffset {
-    /// The offset.
-    pub offset: Offset,
-    /// Timestamp of the record; -1 if the query was for a position.
-    pub timestamp: i64,
-    /// Leader epoch of the record, or of the log's end.
-    pub leader_epoch: LeaderEpoch,
-}
-
-impl FoundOffset {
-    /// No record matches.
-    pub const NONE: Self = Self { offset: -1, timestamp: -1, leader_epoch: -1 };
-}
+use crate::{FoundOffset, Isolation, OffsetQuery, ReadAs, RemoteLogs, Replica};
 
 impl Replica {
     /// Answers one partition of a ListOffsets request.

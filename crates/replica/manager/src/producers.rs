@@ -13,17 +13,14 @@ use ottla_storage::{Fault, Log};
 use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::Offset;
 
-pub(crate) use self::memory::ProducerMemory;
 use crate::{
-    Replica, load,
+    Replica,
+    producer_state::{self, ABORTED_STEP},
     replica::{Owned, Place},
 };
 
 /// Number of aborted transactions that stay in memory. Older ones are stored once there are as many of them.
 const KEPT_ABORTED: usize = 512;
-
-/// Maximum number of aborted transactions that are stored while the partition is locked.
-pub(crate) const ABORTED_STEP: usize = 4096;
 
 /// Size in bytes up to which each checkpoint gets a new snapshot.
 const CHEAP_SNAPSHOT: usize = 4 << 10;
@@ -46,7 +43,7 @@ impl Owned {
         if let Some(log) = &mut self.log
             && !self.lacks_producers
         {
-            log.set_producer_snapshot(self.partition.log_end(), load::snapshot_of(&self.partition));
+            log.set_producer_snapshot(self.partition.log_end(), producer_state::snapshot_of(&self.partition));
             self.bytes_since_snapshot = 0;
         }
     }
@@ -76,7 +73,7 @@ impl Replica {
     /// read.
     pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
         let dir = &self.place().dir;
-        let (producers, error) = dir.activity.run_long(|| load::replay(log, &dir.producer_memory));
+        let (producers, error) = dir.activity.run_long(|| producer_state::replay(log, &dir.producer_memory));
         *is_incomplete = error.is_some();
         self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
         if let Some(fault) = error {

@@ -1,5 +1,7 @@
 //! Reads for Fetch, from the published view and without a lock that writers hold while they write.
 
+mod remote;
+
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,

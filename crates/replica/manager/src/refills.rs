@@ -3,45 +3,15 @@
 //! Such a replica stays withdrawn until it has caught up and synced. Its old log is deleted only after that,
 //! because the leader may turn out to lack some of its records.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_replica_core::hosting::has_replaced;
 use ottla_storage::OldLog;
-use ottla_types::TopicPartitionId;
-use parking_lot::Mutex;
 
 use crate::{Replica, dirs::Dir, parts::Parts, replica::Withdrawal};
 
 /// Time in ms after which the progress of the replicas is checked again.
 const CHECK_MS: i64 = 500;
-
-/// News for the [`Refills`] of a log dir.
-#[derive(Default)]
-pub(crate) struct Requests {
-    /// Replicas whose loss has changed.
-    changed: Mutex<BTreeSet<TopicPartitionId>>,
-    /// False until the old logs are listed, and again when there is a new one.
-    is_listed: AtomicBool,
-}
-
-impl Dir {
-    /// Notes that the loss of a replica has changed. The registry must have the replica.
-    pub(crate) fn loss_changed(&self, id: TopicPartitionId) {
-        self.refills.changed.lock().insert(id);
-        self.threads.scrub.alarm.ring();
-    }
-
-    /// Notes that the dir has a new [`OldLog`].
-    pub(crate) fn old_log_added(&self) {
-        self.refills.is_listed.store(false, Ordering::Release);
-    }
-}
 
 /// The refills in one log dir.
 pub(crate) struct Refills {

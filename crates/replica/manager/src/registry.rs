@@ -16,7 +16,7 @@ use ottla_types::{Clock, MAX_TOPIC_NAME, NodeId, TopicId, TopicPartition, TopicP
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::{Replica, dirs::Dir};
+use crate::{Replica, dirs::Dir, remote::RemoteHandle};
 
 /// A topic of which this broker holds replicas.
 #[derive(Debug)]
@@ -74,6 +74,7 @@ impl Topics {
 pub(crate) struct Registry {
     pub(crate) node: NodeId,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) remote: RemoteHandle,
     image: ArcSwap<Image>,
     /// The configuration that came with the image.
     config: ArcSwap<BrokerConfig>,
@@ -92,6 +93,7 @@ impl Registry {
         Self {
             node: config.node_id,
             clock,
+            remote: RemoteHandle::default(),
             image: ArcSwap::from_pointee(Image::new()),
             config: ArcSwap::new(config),
             cordon_changed: Notify::new(),

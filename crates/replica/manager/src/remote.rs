@@ -8,18 +8,21 @@ mod copy;
 pub(crate) mod held;
 mod refill;
 
-use std::{ops::Range, sync::Arc, task::Poll};
+use std::{
+    ops::Range,
+    sync::{Arc, OnceLock, Weak},
+    task::Poll,
+};
 
 use bytes::Bytes;
 use ottla_config::TopicTiering;
-use ottla_net::Part;
-use ottla_replica_core::{FetchPosition, View};
+use ottla_replica_core::View;
 use ottla_storage_core::{AbortedTransaction, LeaderEpochs, Lineage, RemoteHead};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic};
 use smallvec::SmallVec;
 
 pub use self::copy::{LeaderLog, SegmentCopy};
-use crate::{Fetched, FoundOffset, ReadAs, ReadRequest, Replica};
+use crate::{FoundOffset, Replica};
 
 /// Remote storage, as the replicas see it. Callers may be workers, and may hold a partition's lock.
 pub trait RemoteLogs: Send + Sync + 'static {
@@ -67,6 +70,9 @@ pub trait RemoteLogs: Send + Sync + 'static {
     -> Poll<Result<RemoteHead, ErrorCode>>;
 }
 
+/// The broker's remote storage, which all replicas share. It stays empty without tiered storage.
+pub(crate) type RemoteHandle = Arc<OnceLock<Weak<dyn RemoteLogs>>>;
+
 /// A read of remote records.
 #[derive(Clone, Debug)]
 pub struct RemoteRead {
@@ -112,7 +118,7 @@ impl Replica {
     }
 
     pub(crate) fn remote(&self) -> Option<Arc<dyn RemoteLogs>> {
-        self.place().dir.remote.get()?.upgrade()
+        self.remote.get()?.upgrade()
     }
 
     /// Gives up the remote records if the topic's settings order that. Otherwise they stay readable.
@@ -129,45 +135,6 @@ impl Replica {
         let on_disk = self.place().reader.log_start();
         let published = || self.with(|owned| owned.partition.local_start());
         (seen.local_start..on_disk).contains(&offset) && published() > offset
-    }
-
-    /// Reads from an offset before the local log start.
-    pub(crate) fn read_remote(&self, view: View, request: &ReadRequest) -> Fetched {
-        let ReadRequest { position, max_bytes, at_least_one_batch, reader } = *request;
-        if matches!(reader, ReadAs::Follower(_)) {
-            return Fetched::empty(view, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
-        }
-        let from = position.from;
-        let wants_aborted = reader == ReadAs::Committed;
-        let offsets = from..view.local_start.min(reader.bound(&view));
-        let read = RemoteRead { offsets, max_bytes, at_least_one_batch, wants_aborted };
-        let nothing =
-            Fetched { aborted: wants_aborted.then(Vec::new), ..Fetched::empty(view, ErrorCode::NONE) };
-        let records = self.remote().map(|remote| remote.read(self, &self.lineage_of(&view), &read));
-        let RemoteRecords { parts, end, mut aborted } = match records {
-            Some(Poll::Ready(Ok(records))) => records,
-            None | Some(Poll::Pending) => return Fetched { is_loading: true, ..nothing },
-            Some(Poll::Ready(Err(_))) if self.view().log_start > from => return self.read(request),
-            Some(Poll::Ready(Err(code))) => return Fetched::empty(view, code),
-        };
-        if parts.is_empty() {
-            let position = FetchPosition { from: end, ..position };
-            return if end > from { self.read(&ReadRequest { position, ..*request }) } else { nothing };
-        }
-        if wants_aborted {
-            let Some(mut later) = self.aborted(from..end) else {
-                return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
-            };
-            if self.is_offloaded(view.local_start, &view) {
-                return self.read(request);
-            }
-            later.retain(|one| one.last_offset >= view.local_start);
-            aborted.retain(|one| later.iter().all(|local| local.first_offset != one.first_offset));
-            aborted.extend(later);
-        }
-        let bytes = parts.iter().map(Bytes::len).sum();
-        let records = parts.into_iter().map(Part::Bytes).collect();
-        Fetched { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..nothing }
     }
 
     /// Returns the offsets and epochs of the log, without the partition's lock.

@@ -2,6 +2,8 @@
 
 mod events;
 mod locks;
+pub(crate) mod loss;
+pub(crate) mod retention;
 mod waiting;
 
 use std::sync::{
@@ -25,11 +27,15 @@ use self::waiting::Waiters;
 pub(crate) use self::{locks::Locked, waiting::Wakeup};
 use crate::{
     DiskState,
-    deletion::WaitingDeletions,
+    agenda::SyncTarget,
     dirs::Dir,
     future::FutureLog,
+    remote::RemoteHandle,
     ticket::{Pending, Ticket},
 };
+
+/// DeleteRecords requests that wait until all replicas have deleted the records before an offset.
+type WaitingDeletions = Vec<(Offset, Arc<Pending>)>;
 
 /// State behind the replica's lock.
 pub(crate) struct Owned {
@@ -101,6 +107,7 @@ pub struct Replica {
     /// Counters of the topic on this broker.
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) remote: RemoteHandle,
 
     /// Replaced when the log moves to another dir. Stored only under the lock.
     place: ArcSwap<Place>,
@@ -128,11 +135,11 @@ impl Replica {
     pub(crate) fn new(
         topic_id: TopicId,
         traffic: Arc<Traffic>,
-        dir: Arc<Dir>,
-        log: Log,
+        (dir, log): (Arc<Dir>, Log),
         partition: Partition,
         settings: Arc<TopicConfig>,
         clock: Arc<dyn Clock>,
+        remote: RemoteHandle,
     ) -> Arc<Self> {
         let view = View::of(&partition);
         let lacks_producers = !log.reader().damage().is_empty();
@@ -144,6 +151,7 @@ impl Replica {
             topic_id,
             traffic,
             clock,
+            remote,
             place: ArcSwap::from_pointee(Place { dir, reader: log.reader() }),
             settings: ArcSwap::new(settings),
             waiters: Waiters::default(),
@@ -292,22 +300,7 @@ impl Replica {
     /// Plans a sync of the log, unless one is planned already.
     pub(crate) fn plan_sync(self: &Arc<Self>, at: Millis) {
         if !self.sync_planned.swap(true, Ordering::AcqRel) {
-            self.place().dir.agenda.plan_sync(at, self.id(), self);
-        }
-    }
-
-    /// Syncs the log, as planned.
-    pub(crate) fn sync(&self) {
-        // Cleared first, so that a concurrent append plans the next sync.
-        self.sync_planned.store(false, Ordering::Release);
-        let place = self.place();
-        if place.dir.check(place.reader.sync_up_to(place.reader.log_end())).is_some() {
-            // Appends and other syncs may have run meanwhile. So only the log knows how many records remain.
-            self.with(|owned| {
-                let reader = &self.place().reader;
-                owned.unsynced_records =
-                    owned.unsynced_records.min(reader.log_end() - reader.recovery_point());
-            });
+            self.place().dir.agenda.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
         }
     }
 
@@ -473,6 +466,22 @@ impl Replica {
     #[must_use]
     pub fn producers(&self) -> ProducerTable {
         self.with(|owned| owned.partition.producers().clone())
+    }
+}
+
+impl SyncTarget for Replica {
+    fn sync(&self) {
+        // Cleared first, so that a concurrent append plans the next sync.
+        self.sync_planned.store(false, Ordering::Release);
+        let place = self.place();
+        if place.dir.check(place.reader.sync_up_to(place.reader.log_end())).is_some() {
+            // Appends and other syncs may have run meanwhile. So only the log knows how many records remain.
+            self.with(|owned| {
+                let reader = &self.place().reader;
+                owned.unsynced_records =
+                    owned.unsynced_records.min(reader.log_end() - reader.recovery_point());
+            });
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use ottla_storage_core::compaction::{
 use ottla_types::Offset;
 
 use super::{Taken, is_full, pace::Pace};
-use crate::{Replica, load, registry::Registry};
+use crate::{Replica, producer_state, registry::Registry};
 
 /// Minimum number of bytes that are read at once. Smaller steps cost three times as much processor time.
 const MIN_STEP: usize = 512 << 10;
@@ -340,7 +340,7 @@ impl Run<'_> {
             if let Some(producers) = owned.partition.producers_mut() {
                 producers.forget_aborted(&first_offsets);
             }
-            log.reset_producer_snapshot(load::snapshot_of(&owned.partition));
+            log.reset_producer_snapshot(producer_state::snapshot_of(&owned.partition));
             Ok(())
         })
     }

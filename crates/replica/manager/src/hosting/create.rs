@@ -18,6 +18,7 @@ use crate::{
     future::{self, FutureLog},
     load::{self, Found},
     parts::Parts,
+    producer_state,
     replica::Withdrawal,
     settings::log_config,
 };
@@ -69,7 +70,9 @@ impl Hosting {
         .after_restart(self.first && !dir.storage.was_clean(), loss);
         let settings = Arc::clone(settings);
         let clock = Arc::clone(&registry.clock);
-        let replica = Replica::new(topic.id, Arc::clone(traffic), dir, log, partition, settings, clock);
+        let remote = Arc::clone(&registry.remote);
+        let replica =
+            Replica::new(topic.id, Arc::clone(traffic), (dir, log), partition, settings, clock, remote);
         if loss.is_some_and(|loss| loss.must_withdraw(assigned.replicas.len())) {
             replica.withdrawals.store(Withdrawal::Loss as u8, Ordering::Release);
         }
@@ -202,7 +205,7 @@ impl Hosting {
             dir.path().display()
         );
         dir.check(dir.storage.promote(&log))?;
-        let (producers, error) = load::replay(&log, &dir.producer_memory);
+        let (producers, error) = producer_state::replay(&log, &dir.producer_memory);
         if let Some(fault) = error {
             dir.fail(&fault);
         }

@@ -1,54 +1,11 @@
-//! Keeps the producers of all partitions within the memory for the state of clients (ADR 0054).
+//! Admits and expires the producers of one replica, as the memory budget allows (ADR 0054).
 
-use std::sync::Arc;
-
-use ottla_config::{Creator, Holding, StateKind, StateMemory};
-use ottla_storage_core::{PRODUCER_BYTES, ProducerTable};
-use ottla_types::{Clock, Millis, NO_PRODUCER_ID, ProducerId};
+use ottla_config::Creator;
+use ottla_storage_core::PRODUCER_BYTES;
+use ottla_types::{Millis, NO_PRODUCER_ID, ProducerId};
 
 use super::CHEAP_SNAPSHOT;
-use crate::{ReplicaOptions, replica::Owned};
-
-/// Counts tables of producers, and expires idle producers early while memory is short.
-#[derive(Clone)]
-pub(crate) struct ProducerMemory {
-    pub(crate) shared: Arc<StateMemory>,
-    /// Milliseconds for which a producer may retry a batch: `ottla.producer.id.expiration.min.ms`.
-    retry_ms: i64,
-    clock: Arc<dyn Clock>,
-}
-
-impl ProducerMemory {
-    pub(crate) fn new(options: &ReplicaOptions, clock: Arc<dyn Clock>) -> Self {
-        let retry_ms = options.config.producer_id_expiration_min_ms;
-        Self { shared: Arc::clone(&options.state_memory), retry_ms, clock }
-    }
-
-    /// Returns memory with the same limit for tables that are being loaded. Their replicas count them later.
-    pub(crate) fn for_loading(&self) -> Self {
-        Self { shared: StateMemory::new(self.shared.limit()), ..self.clone() }
-    }
-
-    /// Returns an empty holding for one table.
-    pub(crate) fn holding(&self) -> Holding {
-        self.shared.holding(StateKind::Producers)
-    }
-
-    /// Counts a table after a change. A log with many past producers fills the memory within seconds, so its
-    /// table cannot wait for the periodic expiry.
-    pub(crate) fn count(&self, producers: &mut ProducerTable, holding: &mut Holding) {
-        holding.set(producers.memory());
-        if producers.has_grown() {
-            self.shrink(producers, holding);
-        }
-    }
-
-    fn shrink(&self, producers: &mut ProducerTable, holding: &mut Holding) {
-        while holding.must_shrink() && producers.expire_oldest(self.clock.earliest(), self.retry_ms) {
-            holding.set(producers.memory());
-        }
-    }
-}
+use crate::{producer_state::ProducerMemory, replica::Owned};
 
 impl Owned {
     /// Counts the memory of the producers after a change.

@@ -14,7 +14,10 @@ use ottla_storage_core::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 
-use crate::{DiskState, Replica, replica::Owned, retention};
+use crate::{
+    DiskState, Replica,
+    replica::{Owned, retention},
+};
 
 /// Bytes of a segment that are read at a time. They stay in the processor's cache for the checksums and the
 /// copy.

@@ -10,7 +10,7 @@ use ottla_storage_core::{ProducerTable, RemoteHead};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 
 use super::{Owned, Replica, waiting::Wakeup};
-use crate::{future::FutureLog, load};
+use crate::{future::FutureLog, producer_state};
 
 impl Replica {
     /// Applies an event. True if the leader proposes another in-sync set.
@@ -257,7 +257,7 @@ impl ReplicaLog for DiskLog<'_> {
     }
 
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()> {
-        let producers = load::snapshot_before(partition, to);
+        let producers = producer_state::snapshot_before(partition, to);
         // Later snapshots replace the deleted records of this topic. A power cut must not keep the new log
         // start and lose these snapshots.
         if &*self.replica.name.topic == SHARE_STATE_TOPIC {

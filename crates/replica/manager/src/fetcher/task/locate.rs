@@ -83,7 +83,7 @@ impl FetcherDriver {
         let results = corrections::apply(turn, wanted.collect())?;
         for ((replica, leader, range), result) in known.iter().zip(results) {
             let key = replica.id();
-            match turn.with(replica, || replica.skip_remote(turn, *leader, range, result?))? {
+            match turn.with(replica, || skip_remote(replica, turn, *leader, range, result?))? {
                 Ok(Some(position)) => self.core.lock().located(&key, leader.epoch, position, now),
                 Ok(None) => self.core.lock().pause(&key, true, now),
                 Err(FollowError::Offline) => self.core.lock().failed(&key),
@@ -167,23 +167,21 @@ async fn epoch_before(
     Ok(previous.map(|previous| if previous.end_offset >= offset { previous.epoch } else { epoch }))
 }
 
-impl Replica {
-    /// Lets the log continue after the leader's remote records, if it ends at a `position` among them.
-    /// Returns `None` while it waits for remote storage.
-    fn skip_remote(
-        &self,
-        turn: &Turn,
-        leader: LeaderRef,
-        range: &Range,
-        position: Position,
-    ) -> Result<Option<Position>, FollowError> {
-        let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
-            return Ok(Some(position));
-        };
-        let Some(Poll::Ready(Ok(head))) = self.remote().map(|remote| remote.head(self, end, epoch)) else {
-            return Ok(None);
-        };
-        let head = RemoteHead { log_start: range.start, local_start: end, ..head };
-        self.correct(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced()).map(Some)
-    }
+/// Lets the log continue after the leader's remote records, if it ends at a `position` among them.
+/// Returns `None` while it waits for remote storage.
+fn skip_remote(
+    replica: &Replica,
+    turn: &Turn,
+    leader: LeaderRef,
+    range: &Range,
+    position: Position,
+) -> Result<Option<Position>, FollowError> {
+    let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
+        return Ok(Some(position));
+    };
+    let Some(Poll::Ready(Ok(head))) = replica.remote().map(|remote| remote.head(replica, end, epoch)) else {
+        return Ok(None);
+    };
+    let head = RemoteHead { log_start: range.start, local_start: end, ..head };
+    replica.correct(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced()).map(Some)
 }

@@ -1,0 +1,57 @@
+//! The free space of a log dir at its last check, and the appends that the dir accepts as a result.
+
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+
+/// Appends that a log dir accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub(crate) enum Accepts {
+    All,
+    /// Appends of coordinators and followers. So consumers can commit offsets, and replicas stay in sync for
+    /// longer.
+    Needed,
+    Nothing,
+}
+
+/// Free space of a log dir.
+pub(crate) struct DiskSpace {
+    accepts: AtomicU8,
+    /// True while the store's reserve is filled.
+    pub(crate) reserved: AtomicBool,
+    /// True if the disk lacked inodes when it was last found full.
+    pub(crate) lacked_inodes: AtomicBool,
+    /// Size of the volume and its free space at the last check, in bytes.
+    pub(crate) measured: [AtomicU64; 2],
+}
+
+impl Default for DiskSpace {
+    fn default() -> Self {
+        let (reserved, lacked_inodes, measured) = Default::default();
+        Self { accepts: AtomicU8::new(Accepts::All as u8), reserved, lacked_inodes, measured }
+    }
+}
+
+impl DiskSpace {
+    /// True if the log dir accepts an append. `needed` is true for appends of coordinators and followers.
+    pub(crate) fn accepts(&self, needed: bool) -> bool {
+        let most = if needed { Accepts::Needed } else { Accepts::All };
+        self.accepts.load(Ordering::Relaxed) <= most as u8
+    }
+
+    /// Returns the size of the volume and its free space at the last check, in bytes. `None` before the first
+    /// one.
+    pub(crate) fn measured(&self) -> Option<(u64, u64)> {
+        let [total, free] = self.measured.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
+        (total > 0).then_some((total, free))
+    }
+
+    /// Notes that a write failed because the disk is full.
+    pub(crate) fn write_failed(&self) {
+        self.accepts.fetch_max(Accepts::Needed as u8, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set(&self, accepts: Accepts, reserved: bool) {
+        self.accepts.store(accepts as u8, Ordering::Relaxed);
+        self.reserved.store(reserved, Ordering::Relaxed);
+    }
+}

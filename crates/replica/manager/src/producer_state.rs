@@ -1,0 +1,89 @@
+//! The state of idempotent and transactional producers, like Kafka's `ProducerStateManager`.
+//!
+//! Each log has a [`ProducerTable`], which is stored in snapshots and rebuilt by replaying the batches after
+//! the newest one. This file converts between the table and the log, and `memory` keeps the tables of all
+//! partitions within the memory budget. Both are needed at startup, before any replica exists.
+
+mod memory;
+
+use bytes::Bytes;
+use ottla_records::{Batch, BatchHeader};
+use ottla_replica_core::Partition;
+use ottla_storage::{Fault, Log, ReadError};
+use ottla_storage_core::{BatchInfo, ProducerTable, TransactionEnd};
+use ottla_types::Offset;
+
+pub(crate) use self::memory::ProducerMemory;
+
+/// Maximum number of aborted transactions that are stored while the partition is locked.
+pub(crate) const ABORTED_STEP: usize = 4096;
+
+/// Writes a snapshot of a partition's producers. Empty if there are none.
+pub(crate) fn snapshot_of(partition: &Partition) -> Bytes {
+    snapshot(partition.producers())
+}
+
+/// Writes a snapshot of the producers before a new log start.
+pub(crate) fn snapshot_before(partition: &Partition, log_start: Offset) -> Bytes {
+    snapshot(&partition.producers().before(log_start))
+}
+
+pub(crate) fn snapshot(producers: &ProducerTable) -> Bytes {
+    if producers.is_blank() { Bytes::new() } else { producers.snapshot() }
+}
+
+/// Reads a snapshot. `None` if it is damaged: then the log has to be read instead.
+pub(crate) fn from_snapshot(bytes: &[u8]) -> Option<ProducerTable> {
+    if bytes.is_empty() {
+        return Some(ProducerTable::default());
+    }
+    let table = ProducerTable::from_snapshot(bytes);
+    table.inspect_err(|error| tracing::warn!("{error}: the log is read from its start instead")).ok()
+}
+
+/// Applies a batch of the log to the producers. The log does not store the time of an append. So the batch's
+/// largest timestamp is used instead, as in Kafka. The node's clock is no limit: at a start, it may be far
+/// behind.
+pub(crate) fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Option<&Batch>) {
+    let facts = BatchInfo::from(header);
+    let appended = facts.max_timestamp;
+    if !facts.control {
+        producers.record(&facts, appended);
+    } else if let Some(end) = control.and_then(TransactionEnd::of) {
+        producers.record_end(&facts, end, appended);
+    }
+}
+
+/// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and
+/// returns the first error beside the producers.
+pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Option<Fault>) {
+    let mut holding = memory.for_loading().holding();
+    let reader = log.reader();
+    let mut error = None;
+    let mut at_start = || reader.producers_at_start().map_err(|fault| error = Some(fault)).ok()?;
+    let snapshot = log.producer_snapshot().or_else(|| Some((reader.log_start(), at_start()?)));
+    let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
+    let (from, mut producers) = restored.unwrap_or((reader.log_start(), ProducerTable::default()));
+    let mut next = from.max(reader.log_start());
+    let mut batches = reader.batches_from(next);
+    while let Some(batch) = batches.next() {
+        match batch {
+            Ok(batch) => {
+                next = batch.header.next_offset();
+                replay_batch(&mut producers, &batch.header, Some(&batch));
+                memory.count(&mut producers, &mut holding);
+            }
+            Err(ReadError::Fault(fault)) => {
+                error = error.or(Some(fault));
+                let Some(damage) = reader.damage().into_iter().find(|damage| damage.offsets.end > next)
+                else {
+                    break;
+                };
+                next = damage.offsets.end;
+                batches = reader.batches_from(next);
+            }
+            Err(ReadError::OutOfRange { .. }) => break,
+        }
+    }
+    (producers, error)
+}

@@ -1,0 +1,52 @@
+//! Reads for Fetch that begin before the local log, and are served by tiered storage (KIP-405).
+
+use std::task::Poll;
+
+use bytes::Bytes;
+use ottla_net::Part;
+use ottla_replica_core::{FetchPosition, View};
+use ottla_types::ErrorCode;
+
+use super::{Fetched, ReadAs, ReadRequest};
+use crate::{RemoteRead, RemoteRecords, Replica};
+
+impl Replica {
+    /// Reads from an offset before the local log start.
+    pub(super) fn read_remote(&self, view: View, request: &ReadRequest) -> Fetched {
+        let ReadRequest { position, max_bytes, at_least_one_batch, reader } = *request;
+        if matches!(reader, ReadAs::Follower(_)) {
+            return Fetched::empty(view, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+        }
+        let from = position.from;
+        let wants_aborted = reader == ReadAs::Committed;
+        let offsets = from..view.local_start.min(reader.bound(&view));
+        let read = RemoteRead { offsets, max_bytes, at_least_one_batch, wants_aborted };
+        let nothing =
+            Fetched { aborted: wants_aborted.then(Vec::new), ..Fetched::empty(view, ErrorCode::NONE) };
+        let records = self.remote().map(|remote| remote.read(self, &self.lineage_of(&view), &read));
+        let RemoteRecords { parts, end, mut aborted } = match records {
+            Some(Poll::Ready(Ok(records))) => records,
+            None | Some(Poll::Pending) => return Fetched { is_loading: true, ..nothing },
+            Some(Poll::Ready(Err(_))) if self.view().log_start > from => return self.read(request),
+            Some(Poll::Ready(Err(code))) => return Fetched::empty(view, code),
+        };
+        if parts.is_empty() {
+            let position = FetchPosition { from: end, ..position };
+            return if end > from { self.read(&ReadRequest { position, ..*request }) } else { nothing };
+        }
+        if wants_aborted {
+            let Some(mut later) = self.aborted(from..end) else {
+                return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
+            };
+            if self.is_offloaded(view.local_start, &view) {
+                return self.read(request);
+            }
+            later.retain(|one| one.last_offset >= view.local_start);
+            aborted.retain(|one| later.iter().all(|local| local.first_offset != one.first_offset));
+            aborted.extend(later);
+        }
+        let bytes = parts.iter().map(Bytes::len).sum();
+        let records = parts.into_iter().map(Part::Bytes).collect();
+        Fetched { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..nothing }
+    }
+}
