@@ -198,7 +198,7 @@ mod tests {
         ]);
         let by_module = levels.by_module();
         assert_eq!(by_module["ottla_storage"], LogLevel::Warn);
-        assert_eq!(by_module["ottla_replica_manager::cleaner"], LogLevel::Debug);
+        assert_eq!(by_module["ottla_replica_manager::maintenance::cleaner"], LogLevel::Debug);
         assert_eq!(by_module["ottla_router"], LogLevel::Error);
         assert_eq!(by_module["ottla_raft::core"], LogLevel::Trace);
         assert_eq!(by_module["ottla_raft"], LogLevel::Warn);

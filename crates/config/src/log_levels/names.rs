@@ -33,7 +33,7 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "ottla_replica_manager::cleaner",
+        "ottla_replica_manager::maintenance::cleaner",
         &[
             "kafka.log.LogCleaner",
             "org.apache.kafka.storage.internals.log.Cleaner",
@@ -41,7 +41,7 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "ottla_replica_manager::fetcher",
+        "ottla_replica_manager::replication::fetcher",
         &["kafka.server.ReplicaFetcherManager", "kafka.server.ReplicaFetcherThread"],
     ),
     ("ottla_router", &["kafka.server.ControllerApis", "kafka.server.KafkaApis"]),

@@ -1,10 +1,14 @@
 //! Brings this broker's replicas in line with the metadata image: creates and removes them, and changes their
 //! roles and settings.
+//!
+//! This is the work of `ReplicaManager.applyDelta` in Kafka. `create` and `remove` add and delete replicas,
+//! and `parallel_create` speeds up the creation of large topics. `lead` makes an elected replica the leader,
+//! and `alter_dir` validates and starts a move to another log dir.
 
 mod alter_dir;
 mod create;
 mod lead;
-mod many;
+mod parallel_create;
 mod remove;
 
 use std::{
@@ -24,12 +28,10 @@ use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
     DiskState, Held, HostedTopic, Replica,
-    dirs::Dir,
-    fetcher::Following,
-    load::Logs,
+    log_dirs::{Dir, startup::Logs},
+    partition::{Withdrawal, remote::held::NewlyHeld},
     parts::Parts,
-    remote::held::NewlyHeld,
-    replica::Withdrawal,
+    replication::fetcher::Following,
     settings::{log_config, topic_settings},
 };
 

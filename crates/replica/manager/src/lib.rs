@@ -5,115 +5,76 @@
 //! uses the view and needs no lock that writers hold while they write. Requests with acks=all and long polls
 //! wait on shared objects. So no partition needs a task, a timer or a thread of its own.
 //!
-//! Each part has its own state, and `parts` connects them:
+//! The modules form layers, and each one uses only those in later rows of this table:
 //!
-//! | Part | Task |
-//! |---|---|
-//! | `registry` | finds replicas, and has the metadata image |
-//! | `hosting` | creates, changes and removes replicas when an image arrives |
-//! | `dirs`, `moves`, `assignments` | choose log dirs, move logs between them, report them to the controller
-//! |
-//! | `in_sync` | proposes in-sync sets to the controller |
-//! | `fetcher` | follows leaders |
-//! | `mirrored` | appends the batches that a mirror has copied from another cluster |
-//! | `leaderless` | reports logs without a leader to the controller |
-//! | `flusher` | syncs logs in the background |
-//! | `cleaner` | compacts logs |
-//! | `retention`, `deletion` | delete old segments, and records on request |
-//! | `remote` | reads records of tiered storage, and offers segments to copy |
-//! | `scrub`, `repair` | find damaged batches, and copy them from other replicas |
-//! | `hang`, `slow_calls`, `watchdog` | notice disks that are slow, or do not answer |
-//! | `upkeep` | runs the periodic jobs of each log dir |
+//! | Module | Topic | In Kafka |
+//! |---|---|---|
+//! | `manager` | the public interface | `ReplicaManager` |
+//! | `maintenance` | retention, compaction, flushes, checkpoints | `LogManager`'s tasks, `LogCleaner` |
+//! | `disk_failures` | reactions to failed, hung and full disks | `LogDirFailureHandler` |
+//! | `corruption` | finding and repairing corrupt batches | |
+//! | `hosting` | applying metadata changes to replicas | `ReplicaManager.applyDelta` |
+//! | `parts` | the shared components, created in one place | |
+//! | `placement` | the log dir of each replica | `AssignmentsManager`, `ReplicaAlterLogDirsThread` |
+//! | `replication` | fetchers, ISR changes, quotas | `ReplicaFetcherManager`, `AlterPartitionManager` |
+//! | `broker_session` | whether the broker is cut off from its cluster | |
+//! | `registry` | looking up replicas and the metadata image | `ReplicaManager.allPartitions` |
+//! | `partition` | one replica, with its appends and reads | `Partition` |
+//! | `log_dirs` | the state and threads of each log dir, startup | `LogManager` |
+//! | `producer_state` | snapshots and memory of producers | `ProducerStateManager` |
+//! | `purgatory` | waiting for acknowledgements and records | `DelayedProduce`, `DelayedFetch` |
+//! | `options`, `settings`, `controller_link` | configuration, and the way to the controller | |
 //!
 //! The router checks permissions, keeps fetch sessions and encodes responses.
 
-mod agenda;
-mod append;
-
-mod assignments;
-mod batches;
-mod changes;
-mod cleaner;
-mod controller;
-mod deletion;
-mod describe;
-mod dirs;
-mod disk_space;
-mod empty_batch;
-mod failover;
-mod fetcher;
-mod flusher;
-mod follow;
-mod followed;
-mod free_space;
-mod future;
-mod hang;
+mod broker_session;
+mod controller_link;
+mod corruption;
+mod disk_failures;
 mod hosting;
-mod in_sync;
-mod leaderless;
-mod load;
+mod log_dirs;
+mod maintenance;
 mod manager;
-mod mirrored;
-mod moves;
-mod offset_query;
-mod offsets;
 mod options;
+mod partition;
 mod parts;
-mod poll;
+mod placement;
 mod producer_state;
-mod producers;
-mod read;
-mod refill_requests;
-mod refills;
+mod purgatory;
 mod registry;
-mod remote;
-mod repair;
-mod replica;
-mod retention;
-mod scrub;
+mod replication;
 mod settings;
-mod slow_calls;
-mod standing;
-mod sync;
-mod throttle;
-mod ticket;
-mod traffic;
-mod transactions;
-mod unstored;
-mod upkeep;
-mod waiting;
-mod watchdog;
 
-pub use append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
+pub use partition::append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
 
-pub use batches::LogBatch;
-pub use changes::{Changes, Mark};
-pub use cleaner::CleanerStatus;
-pub use controller::ControllerLink;
-pub use describe::{DescribedDir, DescribedLog, DirStatus};
-pub use fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
-pub use hang::DiskState;
-pub use leaderless::WaitingReplica;
+pub use broker_session::SharedStanding;
+pub use controller_link::ControllerLink;
+pub use corruption::repair::REPAIR_TAG;
+pub use log_dirs::hang_detection::DiskState;
+pub use log_dirs::slow_calls::DiskCall;
+pub use maintenance::cleaner::CleanerStatus;
 pub use manager::ReplicaManager;
-pub use mirrored::{CopyError, LogEnd};
-pub use offset_query::{FoundOffset, Isolation, OffsetQuery};
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{
     FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, RemoteReplica, View,
     election::{REPORTS_TAG, encode_reports},
     standing::{ReachReport, STANDING_TAG, is_left_out},
 };
-pub use poll::LongPoll;
-pub use read::{Fetched, ReadAs, ReadRequest};
-pub use registry::HostedTopic;
-pub use remote::{
+pub use partition::Replica;
+pub use partition::append::mirror::{CopyError, LogEnd};
+pub use partition::append::transactions::Verification;
+pub use partition::fetch_sessions::{Changes, Mark};
+pub use partition::offset_query::{FoundOffset, Isolation, OffsetQuery};
+pub use partition::read::batches::LogBatch;
+pub use partition::read::next_record::Waiting;
+pub use partition::read::{Fetched, ReadAs, ReadRequest};
+pub use partition::remote::{
     LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentCopy,
     held::{Held, filler},
 };
-pub use repair::REPAIR_TAG;
-pub use replica::Replica;
-pub use slow_calls::DiskCall;
-pub use standing::SharedStanding;
-pub use ticket::Ticket;
-pub use transactions::Verification;
-pub use waiting::Waiting;
+pub use placement::describe::{DescribedDir, DescribedLog, DirStatus};
+pub use purgatory::long_poll::LongPoll;
+pub use purgatory::ticket::Ticket;
+pub use registry::HostedTopic;
+pub use replication::fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
+pub use replication::leaderless::WaitingReplica;

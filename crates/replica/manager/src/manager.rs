@@ -20,18 +20,22 @@ use uuid::Uuid;
 use crate::{
     AppendOptions, Appended, DescribedDir, DirStatus, HostedTopic, ProduceRefusal, Replica, ReplicaOptions,
     ReplicationParts, SharedStanding, Ticket,
-    cleaner::{Cleaner, CleanerStatus},
-    deletion,
-    describe::describe,
-    flusher,
+    corruption::scrub,
+    disk_failures::watchdog,
     hosting::Hosting,
-    load,
+    log_dirs::startup,
+    maintenance::{
+        cleaner::{Cleaner, CleanerStatus},
+        flusher,
+        scheduler::Upkeep,
+    },
+    partition::{
+        delete_records,
+        remote::held::{Held, NewlyHeld},
+    },
     parts::Parts,
-    remote::held::{Held, NewlyHeld},
-    scrub,
+    placement::describe::describe,
     settings::is_cordoned,
-    upkeep::Upkeep,
-    watchdog,
 };
 
 /// Longest time between two full checks of a fetch session, in ms.
@@ -68,7 +72,7 @@ impl ReplicaManager {
     ) -> Result<Arc<Self>, Fault> {
         let watchdog = Worker::default();
         options.metrics.memory.add(MemoryPart::ClientState.name(), &options.state_memory, StateMemory::used);
-        let (dirs, logs) = load::load(dirs, &options, &clock, &watchdog.alarm)?;
+        let (dirs, logs) = startup::load(dirs, &options, &clock, &watchdog.alarm)?;
         let parts = Parts::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
@@ -384,7 +388,7 @@ impl ReplicaManager {
     /// - `POLICY_VIOLATION` if the topic's `cleanup.policy` is `compact`
     /// - `OFFSET_OUT_OF_RANGE` beyond the high watermark
     pub fn delete_records(&self, deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
-        deletion::delete_records(deletions)
+        delete_records::delete_records(deletions)
     }
 
     /// Starts to follow leaders and to send requests to the controller. Nothing is sent before

@@ -6,14 +6,10 @@ use ottla_types::Clock;
 
 use crate::{
     ReplicaOptions, SharedStanding,
-    assignments::Assignments,
-    dirs::{Dir, Dirs},
-    fetcher::Replication,
-    in_sync::InSync,
-    leaderless::Leaderless,
-    moves::Moves,
+    log_dirs::{Dir, Dirs},
+    placement::{assignments::Assignments, moves::Moves},
     registry::Registry,
-    throttle::Throttles,
+    replication::{fetcher::Replication, isr::InSync, leaderless::Leaderless, throttle::Throttles},
 };
 
 /// The parts of the replica manager. Each has its own state. A part uses only the parts above it in this

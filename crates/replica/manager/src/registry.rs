@@ -16,7 +16,7 @@ use ottla_types::{Clock, MAX_TOPIC_NAME, NodeId, TopicId, TopicPartition, TopicP
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::{Replica, dirs::Dir, remote::RemoteHandle};
+use crate::{Replica, log_dirs::Dir, partition::remote::RemoteHandle};
 
 /// A topic of which this broker holds replicas.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Deletes old records: by retention, and on request (DeleteRecords).
 //!
-//! Simulates `retention.rs` and `deletion.rs` of `ottla-replica-manager` without threads. Every batch is a
-//! segment of one byte.
+//! Simulates `retention.rs` and `delete_records.rs` of `ottla-replica-manager` without threads. Every batch
+//! is a segment of one byte.
 
 use ottla_metadata::Image;
 use ottla_storage_core::retention::RetentionLimits;

@@ -1,6 +1,6 @@
 //! Followers: the real fetcher core, one for each leader of a local replica.
 //!
-//! Simulates `fetcher/task.rs` and `fetcher/replication.rs` of `ottla-replica-manager`.
+//! Simulates `fetcher/task.rs` and `fetcher/manager.rs` of `ottla-replica-manager`.
 
 use std::ops::Range;
 

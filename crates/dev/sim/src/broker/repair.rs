@@ -1,6 +1,6 @@
 //! Repairs damaged replicas with the real [`Repair`]. Repairs have no timers: they advance after each event.
 //!
-//! Simulates `repair.rs` and `repair/sources.rs` of `ottla-replica-manager`.
+//! Simulates `corruption/repair.rs` and `corruption/repair/sources.rs` of `ottla-replica-manager`.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,7 @@ impl Case {
 }
 
 impl Broker {
-    /// Ends some of the scrubs that reassignments wait for, like `scrub/awaited.rs` of
+    /// Ends some of the scrubs that reassignments wait for, like `scrub/reassignments.rs` of
     /// `ottla-replica-manager`.
     pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>) {
         for (replica, log) in self.each_replica() {

@@ -1,4 +1,5 @@
-//! Changes that a mirror makes to the log of a leader. Simulates `mirrored.rs` of `ottla-replica-manager`.
+//! Changes that a mirror makes to the log of a leader. Simulates `partition/append/mirror.rs` of
+//! `ottla-replica-manager`.
 
 use ottla_replica_core::Effects;
 use ottla_state_machine::Marker;

@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, TopicPartition};
 
 use super::Hosting;
 use crate::{
-    future::FutureLog,
+    log_dirs::future_log::FutureLog,
     parts::Parts,
     settings::{is_cordoned, log_config},
 };

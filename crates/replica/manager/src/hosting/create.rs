@@ -14,12 +14,14 @@ use uuid::Uuid;
 use super::Hosting;
 use crate::{
     Replica,
-    dirs::Dir,
-    future::{self, FutureLog},
-    load::{self, Found},
+    log_dirs::{
+        Dir,
+        future_log::{self, FutureLog},
+        startup::{self, Found},
+    },
+    partition::Withdrawal,
     parts::Parts,
     producer_state,
-    replica::Withdrawal,
     settings::log_config,
 };
 
@@ -101,7 +103,7 @@ impl Hosting {
         }
         let dir = Arc::clone(&replica.place().dir);
         let salvaged = replica.with(|owned| match owned.log.as_ref().filter(|log| log.is_closed()) {
-            Some(closed) => dir.activity.run_long(|| load::salvage(closed, &dir)),
+            Some(closed) => dir.activity.run_long(|| startup::salvage(closed, &dir)),
             None => Ok(None),
         });
         let salvaged =
@@ -223,7 +225,7 @@ impl Hosting {
             }
             FoundCopy::Delete => to.remove(copy),
             FoundCopy::Continue => {
-                to.check(future::truncate_to_match(&mut copy, log))?;
+                to.check(future_log::truncate_to_match(&mut copy, log))?;
                 return Some(FutureLog::new(to, copy));
             }
         }

@@ -7,7 +7,7 @@ use ottla_replica_core::hosting::Removal;
 use ottla_storage::Log;
 
 use super::{Hosting, create::put_aside};
-use crate::{HostedTopic, Replica, dirs::Dir, fetcher::Following};
+use crate::{HostedTopic, Replica, log_dirs::Dir, replication::fetcher::Following};
 
 fn dispose(why: Removal, dir: &Dir, log: Log) {
     if why.deletes_log() {

@@ -1,0 +1,87 @@
+//! Follows broken replicas until a leader has refilled them (docs/adr/0081).
+//!
+//! Such a replica stays withdrawn until it has caught up and synced. Its old log is deleted only after that,
+//! because the leader may turn out to lack some of its records.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use ottla_replica_core::hosting::has_replaced;
+use ottla_storage::OldLog;
+
+use crate::{Replica, log_dirs::Dir, partition::Withdrawal, parts::Parts};
+
+/// Time in ms after which the progress of the replicas is checked again.
+const CHECK_MS: i64 = 500;
+
+/// The refills in one log dir.
+pub(crate) struct Refills {
+    parts: Parts,
+    dir: Arc<Dir>,
+    old_logs: Vec<OldLog>,
+}
+
+impl Refills {
+    pub(crate) fn new(parts: Parts, dir: Arc<Dir>) -> Self {
+        Self { parts, dir, old_logs: Vec::new() }
+    }
+
+    /// Does the work that is due. Returns the time in ms until the next call; `None` if no work is left.
+    pub(crate) fn run(&mut self) -> Option<i64> {
+        let Self { parts, dir, old_logs } = self;
+        if parts.registry.generation() == 0 || dir.is_offline() || dir.hangs() {
+            return (!dir.is_offline()).then_some(CHECK_MS);
+        }
+        let mut changed = std::mem::take(&mut *dir.refills.changed.lock());
+        changed
+            .retain(|id| parts.registry.by_id(*id).is_some_and(|it| update_withdrawal(parts, &it).is_none()));
+        let has_failures = !changed.is_empty();
+        dir.refills.changed.lock().append(&mut changed);
+        if !dir.refills.is_listed.swap(true, Ordering::AcqRel) {
+            *old_logs = dir.check(dir.storage.old_logs()).unwrap_or_default();
+        }
+        old_logs.retain(|old| settle(parts, dir, old).is_none());
+        (has_failures || !old_logs.is_empty()).then_some(CHECK_MS)
+    }
+}
+
+/// Withdraws a broken replica, or lets a refilled one return. Returns `None` if its disk has failed to sync.
+fn update_withdrawal(parts: &Parts, replica: &Replica) -> Option<()> {
+    let image = parts.registry.image();
+    let assigned = image.partition_by_id(replica.topic_id, replica.name.partition);
+    let loss = replica.peek(|owned| owned.partition.loss());
+    if loss.is_none() {
+        sync(replica)?;
+    }
+    let withdraws = loss.zip(assigned).is_some_and(|(loss, it)| loss.must_withdraw(it.replicas.len()));
+    parts.assignments.set_withdrawn(replica, Withdrawal::Loss, withdraws);
+    Some(())
+}
+
+/// Syncs the log of a replica, and the end of its loss.
+fn sync(replica: &Replica) -> Option<()> {
+    let place = Arc::clone(&replica.place());
+    replica.on_disk(|| place.reader.sync_up_to(place.reader.log_end()))?;
+    replica.on_disk(|| place.dir.storage.sync_store())
+}
+
+/// Deletes an old log or leaves it to the operator. Returns `None` while its refill is not over.
+fn settle(parts: &Parts, dir: &Dir, old: &OldLog) -> Option<()> {
+    let replica = parts.registry.by_id(old.id);
+    let is_replaced = match &replica {
+        Some(replica) if replica.is_offline() => return None,
+        Some(replica) => replica.peek(|owned| has_replaced(&owned.partition, owned.is_eligible, old.end))?,
+        None => parts.registry.image().removed_topics.get(old.id.topic).is_some(),
+    };
+    if is_replaced {
+        replica.map_or(Some(()), |replica| sync(&replica))?;
+        dir.check(dir.storage.delete_old_log(old))?;
+    } else {
+        dir.check(old.keep())?;
+        tracing::warn!(
+            "{} may have the only copy of some records: they were never committed, or an election has given them \
+             up. Read the files with kafka-dump-log, and delete the directory if its data is not needed",
+            old.path.display()
+        );
+    }
+    Some(())
+}

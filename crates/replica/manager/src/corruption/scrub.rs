@@ -1,0 +1,193 @@
+//! The scrub: verifies all logs of a dir in turn, at a limited rate. The same thread repairs damage.
+
+mod reassignments;
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_storage::ScrubPosition;
+use ottla_types::{Millis, Offset, TopicPartition, millis};
+
+use self::reassignments::AwaitedScrubs;
+use super::{refills::Refills, repair::Repairs};
+use crate::{DiskState, log_dirs::Dir, parts::Parts, registry::Registry};
+
+/// Time in ms after which the position is stored again.
+const SAVE_MS: i64 = 60_000;
+
+/// Longest sleep in ms. The wall clock may jump meanwhile.
+const MAX_SLEEP_MS: i64 = 600_000;
+
+/// Sleep in ms while the dir or the broker is not in service.
+const IDLE_MS: i64 = 1_000;
+
+/// Bytes that each step counts at least, so that many small logs are paced, too.
+const MIN_STEP: u64 = 4 << 10;
+
+/// Starts the thread of a dir.
+pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
+    let own = Arc::clone(dir);
+    let registry = Arc::clone(&parts.registry);
+    let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
+    let mut awaited = AwaitedScrubs::new(parts.clone(), Arc::clone(dir));
+    let mut refills = Refills::new(parts.clone(), Arc::clone(dir));
+    dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
+        let delay = millis(registry.config().dirs.log_initial_task_delay_ms);
+        let mut due = registry.clock.monotonic().saturating_add(delay);
+        let mut pass = None;
+        loop {
+            if registry.config().dirs.scrub_rate > 0 && due <= registry.clock.monotonic() {
+                let began = registry.clock.monotonic();
+                due = began + step(&own, &registry, &mut pass);
+            }
+            let next_step = match registry.config().dirs.scrub_rate {
+                0 => millis(MAX_SLEEP_MS),
+                _ => due.saturating_sub(registry.clock.monotonic()),
+            };
+            let next_step = awaited.run().map_or(next_step, |wait| wait.min(next_step));
+            let waits = repairs.run().into_iter().chain(refills.run());
+            if !own.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
+                break;
+            }
+        }
+        if let Some(pass) = pass
+            && !own.is_offline()
+        {
+            pass.save(&own);
+        }
+    })
+}
+
+/// A pass through the logs of a dir.
+struct Pass {
+    began: Millis,
+    /// The logs that are left, the next one last.
+    logs: Vec<TopicPartition>,
+    /// Next offset in the next log.
+    offset: Offset,
+    /// End of the next log when the pass reached it.
+    end: Option<Offset>,
+    /// Bytes of all logs when the pass was planned, and those that are verified.
+    total: u64,
+    done: u64,
+    saved: Millis,
+    buffer: Vec<u8>,
+}
+
+/// Verifies the next bytes, or begins a pass if one is due. Returns the time from the begin of this step to
+/// the next one.
+fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration {
+    if dir.is_offline() || dir.activity.state() != DiskState::Answers || registry.generation() == 0 {
+        return millis(IDLE_MS);
+    }
+    let pass = match current.take().map_or_else(|| plan(dir, registry), Ok) {
+        Ok(pass) => current.insert(pass),
+        Err(wait_ms) => return millis(wait_ms.min(MAX_SLEEP_MS)),
+    };
+    let began = registry.clock.monotonic();
+    let transfer = dir.storage.background().begin();
+    let bytes = pass.verify_next(dir, registry);
+    let rest = dir.storage.background().rest_after(transfer.end());
+    let until_rested = rest + registry.clock.monotonic().saturating_sub(began);
+    let now = registry.clock.ticks();
+    let is_over = pass.logs.is_empty();
+    if is_over || now.since(pass.saved) >= SAVE_MS {
+        pass.save(dir);
+        pass.saved = now;
+    }
+    let counts = &dir.counts;
+    counts.scrubbed.add(bytes);
+    let progress = if is_over { 1.0 } else { (pass.done as f64 / pass.total.max(1) as f64).min(1.0) };
+    counts.progress.store(progress.to_bits(), Ordering::Relaxed);
+    if is_over {
+        counts.passes.add(1);
+        // A full disk may not have stored the end of the pass.
+        let wait_ms = pass.began.plus(registry.config().dirs.scrub_interval_ms).since(registry.clock.wall());
+        *current = None;
+        return millis(wait_ms.clamp(1, MAX_SLEEP_MS));
+    }
+    let rate = registry.config().dirs.scrub_rate as f64;
+    Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / rate).max(until_rested)
+}
+
+/// Continues the stored pass, or begins the next one. The error is the time in ms until that is due.
+fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
+    let wall = registry.clock.wall();
+    let interval_ms = registry.config().dirs.scrub_interval_ms;
+    let (began, next) = match dir.check(dir.storage.scrub_position()).ok_or(IDLE_MS)? {
+        Some(ScrubPosition { began, next: None }) if (0..interval_ms).contains(&wall.since(began)) => {
+            dir.counts.progress.store(1f64.to_bits(), Ordering::Relaxed);
+            return Err(interval_ms - wall.since(began));
+        }
+        Some(ScrubPosition { began, next: Some(next) }) => (began, Some(next)),
+        _ => (wall, None),
+    };
+    let mut logs = Vec::new();
+    let mut total = 0;
+    let mut done = 0;
+    registry.each_in(dir, |replica| {
+        total += replica.size();
+        match &next {
+            Some((name, _)) if replica.name < *name => done += replica.size(),
+            _ => logs.push(replica.name.clone()),
+        }
+    });
+    logs.sort_unstable_by(|a, b| b.cmp(a));
+    let offset = next.filter(|(name, _)| logs.last() == Some(name)).map_or(0, |(_, offset)| offset);
+    if let Some(replica) = logs.last().and_then(|name| registry.by_name(name)) {
+        let segments = replica.place().reader.segments();
+        done += segments
+            .windows(2)
+            .filter(|pair| pair[1].base_offset <= offset)
+            .map(|pair| pair[0].size)
+            .sum::<u64>();
+    }
+    Ok(Pass {
+        began,
+        logs,
+        offset,
+        end: None,
+        total,
+        done,
+        saved: registry.clock.ticks(),
+        buffer: Vec::new(),
+    })
+}
+
+impl Pass {
+    fn save(&self, dir: &Dir) {
+        let next = self.logs.last().map(|name| (name.clone(), self.offset));
+        dir.fail_on_error(dir.storage.set_scrub_position(&ScrubPosition { began: self.began, next }));
+    }
+
+    /// Returns the number of verified bytes.
+    fn verify_next(&mut self, dir: &Dir, registry: &Registry) -> u64 {
+        let replica = self.logs.last().and_then(|name| registry.by_name(name));
+        let replica = replica.filter(|replica| replica.place().dir.number == dir.number);
+        let scrubbed = replica.and_then(|replica| {
+            let reader = Arc::clone(&replica.place().reader);
+            // Later records are left to the next pass. A busy log would never end otherwise.
+            if self.offset >= *self.end.get_or_insert_with(|| reader.log_end()) {
+                return None;
+            }
+            let scrubbed = reader.scrub(self.offset, &mut self.buffer).unwrap_or_else(|fault| {
+                replica.fail(&fault);
+                Some(ottla_storage::Scrubbed { bytes: 0, next: reader.segment_after(&fault)? })
+            });
+            replica.report_damage();
+            scrubbed
+        });
+        let Some(scrubbed) = scrubbed else {
+            self.logs.pop();
+            self.offset = 0;
+            self.end = None;
+            return 0;
+        };
+        self.offset = scrubbed.next;
+        self.done += scrubbed.bytes;
+        scrubbed.bytes
+    }
+}

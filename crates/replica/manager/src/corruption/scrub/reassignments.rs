@@ -1,0 +1,111 @@
+//! Scrubs the logs of leaders whose reassignment removes replicas (docs/adr/0062).
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use ottla_replica_core::Event;
+use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
+
+use crate::{DiskState, Replica, log_dirs::Dir, parts::Parts};
+
+/// Pause of a scrub that waits for its disk, or for a repair.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The scrubs in one log dir. They take turns, so a large log does not delay a small one.
+pub(super) struct AwaitedScrubs {
+    parts: Parts,
+    dir: Arc<Dir>,
+    scrubs: BTreeMap<TopicPartitionId, Scrub>,
+    buffer: Vec<u8>,
+}
+
+#[derive(Default)]
+struct Scrub {
+    /// `None` before the first step.
+    leader_epoch: Option<LeaderEpoch>,
+    next: Offset,
+    /// The log end at the first step. Later records are fresh.
+    end: Offset,
+    has_warned: bool,
+    /// Monotonic time of the next step.
+    due: Duration,
+}
+
+impl AwaitedScrubs {
+    pub(super) fn new(parts: Parts, dir: Arc<Dir>) -> Self {
+        Self { parts, dir, scrubs: BTreeMap::new(), buffer: Vec::new() }
+    }
+
+    /// Takes one step. Returns the time until the next one; `None` if no reassignment waits.
+    pub(super) fn run(&mut self) -> Option<Duration> {
+        for id in std::mem::take(&mut *self.dir.scrub_requests.lock()) {
+            self.scrubs.entry(id).or_default();
+        }
+        let Some((due, id)) = self.scrubs.iter().map(|(id, scrub)| (scrub.due, *id)).min() else {
+            self.buffer = Vec::new();
+            return None;
+        };
+        let now = self.parts.registry.clock.monotonic();
+        if now < due {
+            return Some(due - now);
+        }
+        let mut scrub = self.scrubs.remove(&id)?;
+        let dir = Arc::clone(&self.dir);
+        let transfer = dir.storage.background().begin();
+        if let Some(pause) = self.parts.registry.by_id(id).and_then(|it| self.step(&it, &mut scrub)) {
+            self.scrubs.insert(id, Scrub { due: now + pause, ..scrub });
+        }
+        Some(dir.storage.background().rest_after(transfer.end()))
+    }
+
+    /// Verifies the next bytes. Returns the pause before the next step; `None` if this scrub is over.
+    fn step(&mut self, replica: &Replica, scrub: &mut Scrub) -> Option<Duration> {
+        let place = Arc::clone(&replica.place());
+        if place.dir.number != self.dir.number {
+            place.dir.request_scrub(replica.id());
+            return None;
+        }
+        if replica.is_offline() || self.dir.activity.state() != DiskState::Answers {
+            return (!self.dir.is_offline()).then_some(PAUSE);
+        }
+        let Some(leader_epoch) = replica.with(|owned| owned.partition.awaited_scrub()) else {
+            // The progress stays while a replica of the move is out of sync.
+            // A large log might never pass otherwise.
+            let image = self.parts.registry.image();
+            let assigned = image.partition_by_id(replica.topic_id, replica.name.partition)?;
+            let goes_on =
+                !assigned.removing_replicas.is_empty() && scrub.leader_epoch == Some(assigned.leader_epoch);
+            return goes_on.then_some(PAUSE);
+        };
+        if scrub.leader_epoch != Some(leader_epoch) {
+            tracing::info!(
+                "{}: verifies its log, before a reassignment removes other replicas",
+                replica.name
+            );
+            *scrub =
+                Scrub { leader_epoch: Some(leader_epoch), end: place.reader.log_end(), ..Scrub::default() };
+        }
+        if scrub.next < scrub.end {
+            match place.reader.scrub(scrub.next, &mut self.buffer) {
+                Ok(scrubbed) => {
+                    self.dir.counts.scrubbed.add(scrubbed.map_or(0, |it| it.bytes));
+                    scrub.next = scrubbed.map_or(scrub.end, |it| it.next);
+                    replica.report_damage();
+                    return Some(Duration::ZERO);
+                }
+                Err(fault) => replica.fail(&fault),
+            }
+        } else if place.reader.damage().is_empty() {
+            if replica.on(Event::Scrubbed { leader_epoch }) {
+                self.parts.in_sync.propose(replica.id());
+            }
+            return None;
+        }
+        if !std::mem::replace(&mut scrub.has_warned, true) {
+            tracing::warn!(
+                "{} is damaged, so its reassignment removes no replica before the repair",
+                replica.name
+            );
+        }
+        Some(PAUSE)
+    }
+}

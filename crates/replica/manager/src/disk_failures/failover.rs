@@ -1,0 +1,95 @@
+//! Hands the partitions of a hung or full disk over to other brokers, if these can serve them (ADR 0027).
+
+use ottla_types::{ErrorCode, Millis, NodeId};
+
+use crate::{Replica, corruption::repair::Sources, log_dirs::Dir, partition::Withdrawal, parts::Parts};
+
+/// Time in ms for which the disk of another broker must work while this one hangs. Brokers notice the begin
+/// and the end of a common pause up to one probe apart, so this time is longer than that.
+const WITNESS_MS: i64 = 4_000;
+
+/// The progress of the failover from one hung disk.
+#[derive(Default)]
+pub(crate) struct Failover {
+    /// Selects the replica on another broker whose disk is watched.
+    witness: usize,
+    /// Time since which that disk is known to work.
+    works_since: Option<Millis>,
+    pub(crate) has_withdrawn: bool,
+}
+
+impl Failover {
+    /// Takes the next step for a dir that hangs. May wait some seconds for another broker.
+    pub(crate) fn advance(&mut self, parts: &Parts, dir: &Dir) {
+        if !self.has_withdrawn && self.has_witness(parts, dir) {
+            withdraw(parts, dir);
+            self.has_withdrawn = true;
+        }
+        // A hung metadata log hides the new leaders, so the controller's response must do as the proof.
+        if self.has_withdrawn && (parts.assignments.are_confirmed() || parts.standing.is_aside()) {
+            parts.registry.each_in(dir, |replica| fail_writes(replica, dir));
+        }
+    }
+
+    /// True if the disk of an in-sync replica has worked for long enough. Shared storage pauses for all
+    /// brokers at once, and new leaders would then only cause duplicates.
+    fn has_witness(&mut self, parts: &Parts, dir: &Dir) -> bool {
+        let mut candidates = Vec::new();
+        parts.registry.each_in(dir, |replica| {
+            candidates.extend(others_in_sync(parts, replica).into_iter().map(|node| (replica.clone(), node)));
+        });
+        let Some((replica, node)) = candidates.iter().cycle().nth(self.witness) else { return false };
+        if !Sources::new(parts, replica, &|| false).has_working_disk(*node) {
+            self.witness += 1;
+            self.works_since = None;
+            return false;
+        }
+        let now = parts.registry.clock.ticks();
+        now.since(*self.works_since.get_or_insert(now)) >= WITNESS_MS
+    }
+}
+
+fn others_in_sync(parts: &Parts, replica: &Replica) -> Vec<NodeId> {
+    let image = parts.registry.image();
+    let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
+    partition.iter().flat_map(|it| &it.isr).copied().filter(|node| *node != parts.registry.node).collect()
+}
+
+/// Withdraws the replicas of a hung dir that other replicas can replace.
+fn withdraw(parts: &Parts, dir: &Dir) {
+    let mut count = 0;
+    parts.registry.each_in(dir, |replica| {
+        if !others_in_sync(parts, replica).is_empty() {
+            parts.assignments.set_withdrawn(replica, Withdrawal::Hang, true);
+            count += 1;
+        }
+    });
+    tracing::warn!("Replicas of log dir {} that leave their in-sync sets: {count}", dir.path().display());
+}
+
+/// Sends the clients that wait for a withdrawn replica to the new leader. Their records may still reach the
+/// log, so the clients of all other replicas keep waiting.
+fn fail_writes(replica: &Replica, dir: &Dir) {
+    if replica.is_withdrawn() {
+        dir.syncer.fail_waiting(&replica.place().reader);
+        replica.release_writers(ErrorCode::KAFKA_STORAGE_ERROR);
+    }
+}
+
+/// Withdraws the leaders on a full disk, or ends these withdrawals.
+///
+/// Replicas hold the same records, so their disks often fill together. Therefore only a leader withdraws, and
+/// only while the others can accept writes without it. One replica always remains for reads and deletions.
+pub(crate) fn follow_disk_space(parts: &Parts, dir: &Dir) {
+    let is_full = !dir.space().accepts(false);
+    parts.registry.each_in(dir, |replica| {
+        let has_led = replica.view().is_leader || replica.is_withdrawn_for(Withdrawal::Full);
+        let needed = replica.settings.load().min_insync_replicas.max(1);
+        // A withdrawn replica cannot complete its move to another log dir.
+        let withdraws = is_full
+            && has_led
+            && others_in_sync(parts, replica).len() >= needed
+            && replica.peek(|owned| owned.future.is_none());
+        parts.assignments.set_withdrawn(replica, Withdrawal::Full, withdraws);
+    });
+}

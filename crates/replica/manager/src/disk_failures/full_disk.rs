@@ -1,0 +1,142 @@
+//! Full disks. Appends are refused until there is room again. Reads and deletions continue.
+//!
+//! Kafka takes a log dir with a full disk offline until the broker restarts. In Ottla the dir stays online,
+//! so deletions can free space. Deletions write to the RocksDB store, so a reserve file keeps space for the
+//! store. The file is removed when the disk is full, and created again when there is room.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::Ordering},
+};
+
+use crate::{
+    log_dirs::{Dir, free_space::Accepts, startup::Logs},
+    registry::Registry,
+};
+
+/// Number of topics in the log line about a full disk.
+const LARGEST: usize = 5;
+/// With fewer free inodes, a full disk stays full, and the log names inodes as the cause. The limit is above
+/// 0, because a failed write and the reserve free some.
+const FEW_INODES: u64 = 16;
+
+/// Decides which appends to accept. `free` is the disk's free space in bytes, and `reserve` the reserve's
+/// size. `reserved` is true while the reserve is filled.
+fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inodes: bool) -> Accepts {
+    let enough = if reserved { reserve / 4 } else { 3 * reserve };
+    let may_recover = !reserved && !lacks_inodes;
+    match free {
+        _ if free >= enough && (accepts_all || may_recover) => Accepts::All,
+        _ if reserved || free >= reserve / 2 => Accepts::Needed,
+        _ => Accepts::Nothing,
+    }
+}
+
+/// Measurements of a full disk.
+pub(crate) struct Full {
+    /// True if the disk had room at the previous check, or was full for another reason.
+    pub(crate) is_new: bool,
+    /// Used and free space in bytes, before the reserve was freed.
+    used: u64,
+    free: u64,
+    lacks_inodes: bool,
+}
+
+/// Checks the free space of a log dir. Returns `None` if its disk has room.
+pub(crate) fn check(dir: &Dir) -> Option<Full> {
+    let space = dir.space();
+    let accepted_all = space.accepts(false);
+    let reserved = space.reserved.load(Ordering::Relaxed);
+    let measured = dir.storage.space().and_then(|space| Ok((space, dir.storage.reserve_size()?)));
+    let ((total, free), reserve) = match measured {
+        Ok(measured) => measured,
+        Err(fault) => {
+            tracing::warn!("{fault}");
+            return None;
+        }
+    };
+    space.measured[1].store(free, Ordering::Relaxed);
+    space.measured[0].store(total, Ordering::Relaxed);
+    let lacks_inodes = matches!(dir.storage.free_inodes(), Ok(Some(..FEW_INODES)));
+    let accepts = decide(accepted_all, reserved, free, reserve, lacks_inodes);
+    if accepts == Accepts::All {
+        if !reserved && dir.check(dir.storage.fill_reserve()).is_some() {
+            space.set(accepts, true);
+            if !accepted_all {
+                let path = dir.path().display();
+                tracing::info!("Log dir {path} has room again and accepts writes: {} free", megabytes(free));
+            }
+        }
+        return None;
+    }
+    let had_room = reserved || accepted_all;
+    if had_room {
+        dir.fail_on_error(dir.storage.free_reserve());
+    }
+    let is_new = space.lacked_inodes.swap(lacks_inodes, Ordering::Relaxed) != lacks_inodes || had_room;
+    space.set(accepts, false);
+    Some(Full { is_new, used: total.saturating_sub(free), free, lacks_inodes })
+}
+
+/// Logs which topics and other files fill the disk. `unhosted` are the logs without a replica. These are all
+/// logs, until the first image is applied.
+pub(crate) fn report(dir: &Dir, full: &Full, registry: &Registry, unhosted: &Logs) {
+    let path = dir.path().display();
+    if full.lacks_inodes {
+        tracing::error!(
+            "The disk of log dir {path} is out of inodes, so writes are refused until files can be created. It has {} \
+             free. To free inodes, delete records or topics, or remove other files. A larger segment.bytes or \
+             segment.ms needs fewer files",
+            megabytes(full.free)
+        );
+        return;
+    }
+    let mut topics: HashMap<Arc<str>, u64> = HashMap::new();
+    for (name, (_, found)) in unhosted.found.iter().filter(|(_, (own, _))| own.number == dir.number) {
+        *topics.entry(Arc::clone(&name.topic)).or_default() += found.log.reader().size();
+    }
+    registry.each_in(dir, |replica| {
+        *topics.entry(Arc::clone(&replica.name.topic)).or_default() += replica.size()
+    });
+    let mut topics: Vec<_> = topics.into_iter().collect();
+    topics.sort_by(|(a, a_size), (b, b_size)| (b_size, a).cmp(&(a_size, b)));
+    let logs = topics.iter().map(|(_, size)| size).sum();
+    let largest = topics.iter().take(LARGEST).map(|(name, size)| format!("{name} {}", megabytes(*size)));
+    let largest = if topics.is_empty() { "none".into() } else { largest.collect::<Vec<_>>().join(", ") };
+    tracing::error!(
+        "The disk of log dir {path} is full, so writes are refused until there is room. Its logs have {}, and \
+         other files {}. Largest topics: {largest}. To make room, delete records or topics, lower their \
+         retention.ms or retention.bytes, or remove other files",
+        megabytes(logs),
+        megabytes(full.used.saturating_sub(logs))
+    );
+}
+
+fn megabytes(bytes: u64) -> String {
+    format!("{} MB", bytes / 1_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accepts_fewer_appends_as_the_disk_fills() {
+        use Accepts::{All, Needed, Nothing};
+        let reserve = 16;
+        let decide = |all, reserved, free, reserve| decide(all, reserved, free, reserve, false);
+        // With the reserve filled.
+        assert_eq!([99, 4, 3, 0].map(|free| decide(true, true, free, reserve)), [All, All, Needed, Needed]);
+        assert_eq!(decide(false, true, 99, reserve), Needed, "a write has failed");
+        // With the reserve free, there must be more room before the next change.
+        let freed = [48, 47, 8, 7, 0].map(|free| decide(false, false, free, reserve));
+        assert_eq!(freed, [All, Needed, Needed, Nothing, Nothing]);
+        assert_eq!(decide(true, false, 47, reserve), Needed, "the disk was full at the start");
+    }
+
+    #[test]
+    fn stays_full_when_inodes_are_used_up() {
+        assert_eq!(decide(false, false, 99, 16, true), Accepts::Needed);
+        assert_eq!(decide(true, true, 99, 16, true), Accepts::All, "no write has failed yet");
+    }
+}

@@ -1,0 +1,111 @@
+//! Watches all log dirs, on a thread that never waits for a disk or for a partition.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+};
+
+use ottla_metadata::directory;
+use ottla_service::Worker;
+use ottla_types::millis;
+
+use super::failover::Failover;
+use crate::{
+    log_dirs::{
+        Dir,
+        hang_detection::{Ages, DiskState},
+    },
+    parts::Parts,
+};
+
+/// Time between two looks at disks that are in use, and at idle ones, in ms.
+const BUSY_TICK_MS: i64 = 500;
+const IDLE_TICK_MS: i64 = 1_000;
+
+/// Starts the thread.
+pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
+    let alarm = Arc::clone(&worker.alarm);
+    worker.start("log-watchdog", move || {
+        let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
+        let mut failovers: Vec<Failover> = ages.iter().map(|_| Failover::default()).collect();
+        let mut before = parts.registry.clock.ticks();
+        let mut tick = BUSY_TICK_MS;
+        let mut paused_before = 0;
+        while alarm.sleep(millis(tick)) {
+            handle_failed_dirs(&parts);
+            let now = parts.registry.clock.ticks();
+            // A process that was suspended must not blame its disks.
+            let slept = now.since(std::mem::replace(&mut before, now));
+            let passed = slept.clamp(0, tick);
+            // A call that the suspension has delayed may end only after this look.
+            let paused = millis((slept - passed).max(std::mem::replace(&mut paused_before, slept - passed)));
+            for dir in parts.dirs.online() {
+                watch(&parts, dir, &mut ages[dir.number], &mut failovers[dir.number], passed);
+                if let Some(warning) = dir.activity.slow.warning(dir.path(), paused, now) {
+                    tracing::warn!("{warning}");
+                }
+            }
+            tick = if ages.iter().any(Ages::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
+        }
+    })
+}
+
+fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover, passed: i64) {
+    if ages.update(&dir.activity, passed) {
+        dir.probe();
+    }
+    let before = dir.activity.state();
+    let timeout_ms = parts.registry.config().dirs.hang_timeout_ms;
+    let state = ages.judge(before, timeout_ms);
+    if state != before {
+        dir.activity.set_state(state);
+        if state == DiskState::Hangs {
+            *failover = Failover::default();
+        }
+    }
+    // An error lets a producer go to the new leader, or frees its connection for the other log dirs.
+    // Otherwise it would only lose the records with acks=0.
+    let helps =
+        || failover.has_withdrawn || parts.dirs.online().any(|it| it.activity.state() == DiskState::Answers);
+    dir.activity.fails_producers.store(state == DiskState::Hangs && helps(), Ordering::Release);
+    match state {
+        DiskState::Answers => return,
+        DiskState::Returns => return dir.threads.upkeep.alarm.ring(),
+        DiskState::Hangs if before != state => {
+            tracing::error!(
+                "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. Its partitions cannot be used \
+                 on this broker until it answers. Check the disk and the kernel's log",
+                dir.path().display()
+            );
+            parts.registry.each_in(dir, |replica| replica.wake_all());
+            parts.registry.next_generation();
+        }
+        DiskState::Hangs => failover.advance(parts, dir),
+        DiskState::Stalls => {}
+    }
+    parts.replication.replace_fetchers_in(dir.number);
+}
+
+/// Takes the replicas of newly failed dirs out of service.
+pub(crate) fn handle_failed_dirs(parts: &Parts) {
+    let Parts { registry, dirs, assignments, .. } = parts;
+    let failed = dirs.take_failed();
+    if failed.is_empty() {
+        return;
+    }
+    let mut count = 0;
+    for dir in failed.into_iter().map(|number| &dirs.opened()[number]) {
+        registry.each_in(dir, |replica| {
+            count += 1;
+            // Heartbeats tell the controller which dirs have failed. Replicas that the controller expects in
+            // another dir need their own report.
+            if registry.assigned_dir(replica.id()).is_some_and(|assigned| Some(assigned) != dir.id()) {
+                assignments.assign(replica.id(), directory::LOST);
+            }
+            replica.wake_all();
+        });
+    }
+    registry.next_generation();
+    tracing::error!("Replicas out of service because their log dirs have failed: {count}");
+    dirs.publish_failures();
+}

@@ -1,0 +1,81 @@
+//! Creates the logs of topics with many partitions on several threads. The file system takes most of the time
+//! of a creation.
+
+use std::{num::NonZero, sync::Arc, thread};
+
+use ottla_config::TopicConfig;
+use ottla_metadata::{Partition as Assigned, Topic};
+use ottla_storage::in_parallel;
+use ottla_types::TopicPartition;
+
+use super::Hosting;
+use crate::{
+    HostedTopic,
+    log_dirs::{Dir, startup::Found},
+    settings::log_config,
+};
+
+/// Minimum number of new partitions. Threads cost more than they gain for fewer.
+const MANY: usize = 64;
+/// Maximum number of threads. Directories in one log dir are created one after the other by the file system.
+const THREADS: usize = 4;
+
+/// A log to create.
+struct Planned {
+    name: TopicPartition,
+    dir: Arc<Dir>,
+}
+
+impl Hosting {
+    /// Creates the logs of the topic's new partitions if there are many. `create` finds them afterwards. It
+    /// creates the logs that failed here again, and handles the error.
+    pub(super) fn create_many(
+        &mut self,
+        topic: &Topic,
+        hosted: Option<&HostedTopic>,
+        settings: &Arc<TopicConfig>,
+    ) {
+        let planned = self.plan(topic, hosted);
+        if planned.len() < MANY {
+            return planned.iter().for_each(|planned| self.forget_choice(&planned.dir));
+        }
+        let create = |Planned { name, dir }: &Planned| {
+            if dir.is_offline() {
+                return None;
+            }
+            dir.create(name, topic.id, log_config(settings, name.partition)).ok()
+        };
+        let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS);
+        let logs = in_parallel(planned.iter().collect(), threads, create);
+        for (Planned { name, dir }, log) in planned.iter().zip(logs) {
+            let Some(log) = log else {
+                self.forget_choice(dir);
+                continue;
+            };
+            self.preferred.remove(name);
+            let found = Found { log, producers: Default::default() };
+            self.logs.found.insert(name.clone(), (Arc::clone(dir), found));
+        }
+    }
+
+    fn plan(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<Planned> {
+        let node = self.parts.registry.node;
+        let is_new = |number, assigned: &Assigned| {
+            assigned.is_replica(node) && hosted.is_none_or(|topic| topic.partition(number).is_none())
+        };
+        // With an offline dir, `create` decides for each partition whether its log may be there.
+        if self.parts.dirs.failed() > 0 || topic.iter().filter(|(n, new)| is_new(*n, new)).count() < MANY {
+            return Vec::new();
+        }
+        let mut planned = Vec::new();
+        for (number, assigned) in topic.iter().filter(|(number, assigned)| is_new(*number, assigned)) {
+            let name = TopicPartition { topic: Arc::clone(&topic.name), partition: number };
+            if !self.logs.has(&name)
+                && let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default())
+            {
+                planned.push(Planned { name, dir });
+            }
+        }
+        planned
+    }
+}

@@ -1,0 +1,429 @@
+//! Log dirs: which of them work, and which one gets a new replica.
+//!
+//! A dir that fails takes only its own replicas out of service. The broker continues to run while one dir
+//! works. A replica whose log may be in an offline dir is not recreated elsewhere (KIP-112, KIP-858).
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
+};
+
+use ottla_config::{AcksAllFsync, BrokerConfig};
+use ottla_metadata::directory;
+use ottla_metrics::Counter;
+use ottla_service::{Alarm, Worker};
+use ottla_storage::{Fault, Log, LogConfig, LogDir};
+use ottla_types::{Clock, ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::{
+    deferred_work::{Agenda, SyncTarget, Unstored},
+    free_space::DiskSpace,
+    hang_detection::{Activity, DiskState},
+    refill_requests,
+    slow_calls::DiskCall,
+    syncer::Syncer,
+};
+use crate::{ReplicaOptions, producer_state::ProducerMemory, settings::is_cordoned};
+
+/// A log dir with its threads.
+pub(crate) struct Dir {
+    /// Position among the opened log dirs.
+    pub(crate) number: usize,
+    pub(crate) storage: LogDir,
+    pub(crate) syncer: Syncer,
+    pub(crate) acks_all_fsync: AcksAllFsync,
+    /// Work that appends leave to the upkeep thread.
+    pub(crate) agenda: Agenda<dyn SyncTarget>,
+    pub(crate) activity: Activity,
+    pub(crate) threads: Threads,
+    pub(crate) counts: Counts,
+    /// All dirs share this memory.
+    pub(crate) producer_memory: ProducerMemory,
+    pub(crate) refills: refill_requests::Requests,
+    pub(crate) unstored: Unstored,
+    /// Replicas whose reads have failed, with the base offset of the segment.
+    suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
+    /// Leaders whose reassignment waits for a scrub.
+    pub(crate) scrub_requests: Mutex<BTreeSet<TopicPartitionId>>,
+    health: Arc<Health>,
+}
+
+/// Threads that wait for the disk of one dir, and so must not serve other dirs.
+#[derive(Default)]
+pub(crate) struct Threads {
+    pub(crate) upkeep: Worker,
+    pub(crate) flusher: Worker,
+    pub(crate) scrub: Worker,
+    pub(crate) retention: Worker,
+    probe: Worker,
+}
+
+impl Threads {
+    pub(crate) fn stop(&self) {
+        [&self.upkeep, &self.flusher, &self.scrub, &self.retention, &self.probe]
+            .into_iter()
+            .for_each(Worker::stop);
+    }
+}
+
+/// Numbers about the scrub and repairs. See [`DirStatus`](crate::DirStatus).
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) scrubbed: Counter,
+    pub(crate) passes: Counter,
+    /// Bits of an `f64`.
+    pub(crate) progress: AtomicU64,
+    pub(crate) found: Counter,
+    pub(crate) repaired: Counter,
+    pub(crate) damaged: AtomicUsize,
+}
+
+/// State of a dir that its sync thread shares.
+struct Health {
+    offline: AtomicBool,
+    /// True once the failure was reported by [`Dirs::take_failed`].
+    reported: AtomicBool,
+    space: DiskSpace,
+    path: PathBuf,
+    watchdog: Arc<Alarm>,
+    upkeep: Arc<Alarm>,
+}
+
+impl Dir {
+    /// Starts the dir's sync thread. `alarm` wakes the watchdog when the dir fails.
+    pub(crate) fn open(
+        number: usize,
+        storage: LogDir,
+        options: &ReplicaOptions,
+        clock: Arc<dyn Clock>,
+        alarm: &Arc<Alarm>,
+    ) -> Result<Self, Fault> {
+        let path = storage.path().to_path_buf();
+        let threads = Threads::default();
+        let health = Arc::new(Health {
+            offline: AtomicBool::new(false),
+            reported: AtomicBool::new(false),
+            space: DiskSpace::default(),
+            path: path.clone(),
+            watchdog: Arc::clone(alarm),
+            upkeep: Arc::clone(&threads.upkeep.alarm),
+        });
+        let shared = Arc::clone(&health);
+        let activity = Activity::default();
+        let slow = Arc::clone(&activity.slow);
+        let syncer =
+            Syncer::start(&format!("log-sync-{number}"), &storage, slow, move |fault| shared.fail(fault))
+                .map_err(|source| Fault::Io { op: "start the sync thread for", path, source })?;
+        Ok(Self {
+            number,
+            storage,
+            syncer,
+            acks_all_fsync: options.config.dirs.acks_all_fsync,
+            agenda: Agenda::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
+            activity,
+            threads,
+            counts: Counts::default(),
+            producer_memory: ProducerMemory::new(options, clock),
+            refills: Default::default(),
+            unstored: Default::default(),
+            suspects: Mutex::default(),
+            scrub_requests: Mutex::default(),
+            health,
+        })
+    }
+
+    /// True from the hang of the disk until its replicas are in service again.
+    pub(crate) fn hangs(&self) -> bool {
+        self.activity.state() > DiskState::Stalls
+    }
+
+    /// Begins a probe of the disk, and returns its number. `None` if no thread can be started.
+    pub(crate) fn probe(self: &Arc<Self>) -> Option<u64> {
+        let dir = Arc::clone(self);
+        let worker = &self.threads.probe;
+        let work = move || {
+            while dir.threads.probe.alarm.sleep(std::time::Duration::from_secs(3_600)) {
+                dir.activity.probe_if_asked(|| dir.storage.probe());
+            }
+        };
+        worker.start(&format!("log-probe-{}", self.number), work).ok()?;
+        if worker.alarm.is_stopped() {
+            return None;
+        }
+        let number = self.activity.ask_for_probe();
+        worker.alarm.ring();
+        Some(number)
+    }
+
+    /// Asks the scrub's thread to look at a segment whose read has failed.
+    pub(crate) fn suspect(&self, id: TopicPartitionId, segment: Offset) {
+        if self.suspects.lock().insert((id, segment)) {
+            self.threads.scrub.alarm.ring();
+        }
+    }
+
+    pub(crate) fn request_scrub(&self, id: TopicPartitionId) {
+        self.scrub_requests.lock().insert(id);
+        self.threads.scrub.alarm.ring();
+    }
+
+    pub(crate) fn take_suspects(&self) -> BTreeSet<(TopicPartitionId, Offset)> {
+        std::mem::take(&mut self.suspects.lock())
+    }
+
+    /// Notes that the loss of a replica has changed. The registry must have the replica.
+    pub(crate) fn loss_changed(&self, id: TopicPartitionId) {
+        self.refills.changed.lock().insert(id);
+        self.threads.scrub.alarm.ring();
+    }
+
+    /// Notes that the dir has a new [`OldLog`](ottla_storage::OldLog).
+    pub(crate) fn old_log_added(&self) {
+        self.refills.is_listed.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn is_offline(&self) -> bool {
+        self.health.offline.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn space(&self) -> &DiskSpace {
+        &self.health.space
+    }
+
+    /// Takes the dir offline: nothing more is written to it, and no append in it is acknowledged. A dir stays
+    /// online if its disk is full, if a segment is damaged, or if the process is out of file descriptors.
+    pub(crate) fn fail(&self, fault: &Fault) {
+        self.health.fail(fault);
+    }
+
+    /// Takes the dir offline, even for a fault that [`fail`](Self::fail) would tolerate.
+    pub(crate) fn go_offline(&self, fault: &Fault) {
+        self.health.go_offline(fault);
+    }
+
+    /// Returns the value of a disk operation. On an error, the dir [fails](Self::fail).
+    #[must_use]
+    pub(crate) fn check<T>(&self, result: Result<T, Fault>) -> Option<T> {
+        result.inspect_err(|fault| self.fail(fault)).ok()
+    }
+
+    /// Handles the result of a disk operation whose caller continues in any case.
+    pub(crate) fn fail_on_error<T>(&self, result: Result<T, Fault>) {
+        let _ = self.check(result);
+    }
+
+    /// Creates a log. On an error, the dir [fails](Self::fail), unless a file has the log's name.
+    pub(crate) fn create(
+        &self,
+        name: &TopicPartition,
+        topic: TopicId,
+        config: Arc<LogConfig>,
+    ) -> Result<Log, Fault> {
+        let created =
+            self.activity.slow.measure(DiskCall::Create, || self.storage.create_log(name, topic, config));
+        created.inspect_err(|fault| match fault {
+            Fault::Exists { .. } => {
+                tracing::error!("{name} is not created: {fault}: move it away, and restart the broker");
+            }
+            fault => self.fail(fault),
+        })
+    }
+
+    /// Deletes a log.
+    pub(crate) fn remove(&self, log: Log) {
+        self.fail_on_error(self.storage.remove_log(log));
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.storage.path()
+    }
+
+    /// Returns the dir's `directory.id`.
+    pub(crate) fn id(&self) -> Option<Uuid> {
+        self.storage.meta().directory_id
+    }
+}
+
+impl Health {
+    fn fail(&self, fault: &Fault) {
+        if fault.is_out_of_descriptors() {
+            return log_out_of_descriptors(fault);
+        }
+        if fault.is_disk_full() {
+            self.space.write_failed();
+            return self.upkeep.ring();
+        }
+        if fault.unreadable_segment().is_none() {
+            self.go_offline(fault);
+        }
+    }
+
+    fn go_offline(&self, fault: &Fault) {
+        if !self.offline.swap(true, Ordering::AcqRel) {
+            tracing::error!("Log dir {} goes offline: {fault}", self.path.display());
+            self.watchdog.ring();
+        }
+    }
+}
+
+/// Logs each time that the number of refused requests has doubled. Clients retry at once, so one line per
+/// request would flood the log.
+fn log_out_of_descriptors(fault: &Fault) {
+    static REFUSED: AtomicU64 = AtomicU64::new(0);
+    let refused = REFUSED.fetch_add(1, Ordering::Relaxed) + 1;
+    if refused.is_power_of_two() {
+        tracing::warn!("Requests refused because file descriptors ran out: {refused} so far; {fault}");
+    }
+}
+
+/// The log dirs of this broker.
+pub(crate) struct Dirs {
+    opened: Vec<Arc<Dir>>,
+    /// Paths of dirs that could not be opened at the start.
+    unopened: Vec<PathBuf>,
+    /// Number of offline dirs. Published once their replicas are out of service.
+    failures: watch::Sender<usize>,
+}
+
+impl Dirs {
+    pub(crate) fn new(opened: Vec<Arc<Dir>>, unopened: Vec<PathBuf>) -> Self {
+        Self { opened, failures: watch::Sender::new(unopened.len()), unopened }
+    }
+
+    /// Returns the dirs that could be opened, also those that failed since.
+    pub(crate) fn opened(&self) -> &[Arc<Dir>] {
+        &self.opened
+    }
+
+    pub(crate) fn online(&self) -> impl Iterator<Item = &Arc<Dir>> {
+        self.opened.iter().filter(|dir| !dir.is_offline())
+    }
+
+    /// Waits until each disk has answered a probe, or hangs. The caller can then use the dirs that do not
+    /// hang. With one dir, there is no other one to protect.
+    pub(crate) fn wait_for_probes(&self) {
+        if self.opened.len() > 1 {
+            let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
+            for (dir, number) in probes {
+                let gives_up = || dir.hangs() || dir.is_offline() || dir.threads.probe.alarm.is_stopped();
+                dir.activity.wait_for_probe(number, gives_up);
+            }
+        }
+    }
+
+    /// Returns the `directory.id` of every opened dir that `wanted` picks.
+    pub(crate) fn ids(&self, wanted: impl Fn(&Dir) -> bool) -> Vec<Uuid> {
+        self.opened.iter().filter(|dir| wanted(dir)).filter_map(|dir| dir.id()).collect()
+    }
+
+    /// Returns the number of offline dirs.
+    pub(crate) fn failed(&self) -> usize {
+        self.unopened.len() + self.opened.len() - self.online().count()
+    }
+
+    /// Returns the numbers of the dirs that failed since the last call.
+    pub(crate) fn take_failed(&self) -> Vec<usize> {
+        let failed = self.opened.iter().filter(|dir| dir.is_offline());
+        let new = failed.filter(|dir| !dir.health.reported.swap(true, Ordering::AcqRel));
+        new.map(|dir| dir.number).collect()
+    }
+
+    /// Publishes the number of offline dirs, once their replicas are out of service.
+    pub(crate) fn publish_failures(&self) {
+        self.failures.send_replace(self.failed());
+    }
+
+    pub(crate) fn watch_failures(&self) -> watch::Receiver<usize> {
+        self.failures.subscribe()
+    }
+
+    /// Finds a dir by its path.
+    ///
+    /// # Errors
+    /// `LOG_DIR_NOT_FOUND`; `KAFKA_STORAGE_ERROR` if the dir is offline.
+    pub(crate) fn at(&self, path: &Path) -> Result<&Arc<Dir>, ErrorCode> {
+        // Compared as text, because Kafka accepts no other spelling of the same path.
+        let same = |dir: &Path| dir.as_os_str() == path.as_os_str();
+        match self.opened.iter().find(|dir| same(dir.path())) {
+            Some(dir) if !dir.is_offline() && !dir.hangs() => Ok(dir),
+            None if !self.unopened.iter().any(|dir| same(dir)) => Err(ErrorCode::LOG_DIR_NOT_FOUND),
+            _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+        }
+    }
+
+    /// Chooses the dir for a replica without a log. Takes the dir that the controller has assigned, else
+    /// `preferred`, else the dir with the fewest logs by `counts`. Cordoned dirs come last, and full ones
+    /// before them. `None` if the log may be in an offline dir, or if the chosen dir hangs.
+    pub(crate) fn choose(
+        &self,
+        config: &BrokerConfig,
+        name: &TopicPartition,
+        assigned: Uuid,
+        preferred: Option<usize>,
+        counts: &[usize],
+    ) -> Option<&Arc<Dir>> {
+        let chosen = self.online().find(|dir| dir.id() == Some(assigned));
+        if chosen.is_none() && assigned != directory::UNASSIGNED && self.failed() > 0 {
+            tracing::warn!("{name} is not created: its log may be in a log dir that is offline");
+            return None;
+        }
+        let rank = |dir: &&Arc<Dir>| {
+            (dir.hangs(), is_cordoned(config, dir.path()), !dir.space().accepts(false), counts[dir.number])
+        };
+        chosen
+            .or_else(|| self.online().find(|dir| Some(dir.number) == preferred))
+            .or_else(|| self.online().min_by_key(rank))
+            .filter(|dir| !dir.hangs())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_storage::{DirOptions, MetaProperties};
+    use ottla_types::SystemClock;
+
+    use super::*;
+
+    #[test]
+    fn chooses_a_full_dir_only_when_all_are_full() {
+        let options = ReplicaOptions::new(1);
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let open = |number: usize| {
+            let path = temporary.path().join(number.to_string());
+            let meta = MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: None };
+            meta.format(&path).expect("formats");
+            let storage = LogDir::open(path, DirOptions::default(), Arc::new(SystemClock::new()));
+            Arc::new(
+                Dir::open(
+                    number,
+                    storage.expect("opens"),
+                    &options,
+                    Arc::new(SystemClock::new()),
+                    &Arc::default(),
+                )
+                .expect("opens"),
+            )
+        };
+        let dirs = Dirs::new((0..3).map(open).collect(), Vec::new());
+        let name = TopicPartition::new("t", 0);
+        let choose = |config: &BrokerConfig| {
+            let chosen = dirs.choose(config, &name, directory::UNASSIGNED, None, &[0, 5, 9]);
+            chosen.map(|dir| dir.number)
+        };
+        assert_eq!(choose(&options.config), Some(0));
+        dirs.opened()[0].space().write_failed();
+        assert_eq!(choose(&options.config), Some(1));
+        let mut cordoned = BrokerConfig::clone(&options.config);
+        cordoned.dirs.cordoned = vec![dirs.opened()[1].path().to_string_lossy().into_owned()];
+        assert_eq!(choose(&cordoned), Some(2));
+        dirs.opened()[2].space().write_failed();
+        assert_eq!(choose(&cordoned), Some(0), "a cordoned dir is the last choice");
+    }
+}

@@ -1,0 +1,285 @@
+//! Future logs (KIP-113): copies that will replace a partition's log in another log dir.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering},
+    },
+};
+
+use ottla_records::Stamped;
+use ottla_replica_core::{Partition, hosting::first_difference};
+use ottla_storage::{Fault, Log, LogReader, ReadError};
+use ottla_types::Offset;
+use parking_lot::Mutex;
+
+use super::Dir;
+use crate::producer_state::{self, ABORTED_STEP};
+
+/// Maximum number of bytes to copy at a time. A truncation of the partition waits for one such copy.
+pub(crate) const CHUNK: usize = 1 << 20;
+
+/// Value of [`FutureLog::truncate_at`] if no truncation is pending.
+const NONE: Offset = Offset::MAX;
+
+/// A copy of a log in another dir.
+pub(crate) struct FutureLog {
+    pub(crate) dir: Arc<Dir>,
+    pub(crate) reader: Arc<LogReader>,
+    /// `None` once the copy has replaced the log, or the move was cancelled.
+    log: Mutex<Option<Log>>,
+    /// Offset to which the copy must still be truncated, because the first attempt failed.
+    truncate_at: AtomicI64,
+    /// True once the controller was asked to assign the new dir.
+    pub(crate) asked: AtomicBool,
+    /// True once the controller has assigned the new dir.
+    pub(crate) assigned: AtomicBool,
+}
+
+/// The cause of a failed copy: the log or its copy.
+pub(crate) enum CopyError {
+    Read(ReadError),
+    Write(Fault),
+}
+
+impl FutureLog {
+    pub(crate) fn new(dir: Arc<Dir>, log: Log) -> Arc<Self> {
+        Arc::new(Self {
+            dir,
+            reader: log.reader(),
+            log: Mutex::new(Some(log)),
+            truncate_at: AtomicI64::new(NONE),
+            asked: AtomicBool::new(false),
+            assigned: AtomicBool::new(false),
+        })
+    }
+
+    /// Copies the next batches of `source`, about `max_bytes`. Holds the copy's lock, but no lock of
+    /// `source`.
+    pub(crate) fn copy(&self, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, CopyError> {
+        self.log.lock().as_mut().map_or(Ok(0), |log| {
+            self.finish_truncation(log)?;
+            copy(log, source, max_bytes)
+        })
+    }
+
+    /// Truncates the copy to the log's new end. After a failure, the next [`copy`](Self::copy) truncates
+    /// first.
+    pub(crate) fn truncate_to(&self, end: Offset) {
+        if let Some(log) = &mut *self.log.lock() {
+            self.truncate_at.fetch_min(end, Ordering::AcqRel);
+            if let Err(CopyError::Write(fault)) = self.finish_truncation(log) {
+                self.dir.fail(&fault);
+            }
+        }
+    }
+
+    fn finish_truncation(&self, log: &mut Log) -> Result<(), CopyError> {
+        let end = self.truncate_at.load(Ordering::Acquire);
+        if end != NONE {
+            log.truncate_to(end).map_err(CopyError::Write)?;
+            self.truncate_at.store(NONE, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Takes the copy's log out. Later calls of [`copy`](Self::copy) copy nothing.
+    pub(crate) fn take(&self) -> Option<Log> {
+        self.log.lock().take()
+    }
+
+    /// Completes the copy and gives it the name of the log `old`, which is in the dir `from`. Returns the new
+    /// log. The caller holds the partition's lock, so `old` does not change.
+    ///
+    /// The old log is put aside first, then the copy gets its name. Each step is durable. After a crash
+    /// between these steps, only the copy is left, and the next start uses it as the log (KIP-858).
+    ///
+    /// `None` if the move must be repeated. Then `old` is unchanged.
+    pub(crate) fn replace(
+        &self,
+        old: &Log,
+        from: &Dir,
+        partition: &Partition,
+    ) -> Option<(Log, Option<PathBuf>)> {
+        let mut slot = self.log.lock();
+        let log = slot.as_mut()?;
+        if let Err(error) = self.finish_truncation(log).and_then(|()| complete(log, old, partition)) {
+            match error {
+                CopyError::Read(ReadError::Fault(fault)) => from.fail(&fault),
+                CopyError::Write(fault) => self.dir.fail(&fault),
+                CopyError::Read(ReadError::OutOfRange { .. }) => {}
+            }
+            return None;
+        }
+        // The copy's log start must survive a power cut before the old log goes.
+        self.dir.check(self.dir.storage.sync_store())?;
+        // If the old dir fails now, the log is complete in the new one.
+        let aside = from.check(from.storage.put_aside(old));
+        if aside.is_none() && !from.is_offline() {
+            // The disk is full, or file descriptors ran out. With two logs of a partition, no start succeeds.
+            return None;
+        }
+        if self.dir.check(self.dir.storage.promote(log)).is_none() {
+            if let Some(aside) = &aside {
+                from.fail_on_error(from.storage.put_back(old, aside));
+            }
+            return None;
+        }
+        Some((slot.take()?, aside))
+    }
+}
+
+fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, CopyError> {
+    let start = source.log_start();
+    let end = source.log_end();
+    let from = log.log_end().max(start);
+    let mut bytes = 0;
+    let mut batches: Vec<Stamped> = Vec::new();
+    if from < end {
+        for batch in source.batches_from(from) {
+            let batch = batch.map_err(CopyError::Read)?;
+            bytes += batch.bytes.len();
+            batches.push(batch.stamped());
+            if bytes >= max_bytes {
+                break;
+            }
+        }
+    }
+    // A batch may begin before the log start. In a compacted log, the first batch may also begin after the
+    // log start.
+    let first = batches.first().map_or(from, |batch| batch.header.base_offset.min(from));
+    // The next records were deleted before they were copied. Or this is the first copy, and the log does not
+    // start at 0.
+    let behind = log.log_end() < start || (log.log_start() == log.log_end() && log.log_end() != first);
+    if behind {
+        log.truncate_fully_and_start_at(first).map_err(CopyError::Write)?;
+    }
+    if !batches.is_empty() {
+        log.append(&batches).map_err(CopyError::Write)?;
+    }
+    log.follow_start(source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
+    Ok(bytes)
+}
+
+/// Copies the remaining batches of `old`, its leader epochs, loss, high watermark and producers.
+fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyError> {
+    let source = old.reader();
+    while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
+        let before = (log.log_end(), log.log_start());
+        copy(log, &source, CHUNK)?;
+        if before == (log.log_end(), log.log_start()) {
+            break;
+        }
+    }
+    let end = source.log_end();
+    let log_end = log.log_end();
+    if log_end != end {
+        return Err(CopyError::Read(ReadError::OutOfRange {
+            offset: log_end,
+            log_start: source.log_start(),
+            log_end: end,
+        }));
+    }
+    for (epoch, start) in old.epochs() {
+        log.assign_epoch(epoch, start);
+    }
+    log.follow_start(&source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
+    log.set_loss(partition.loss()).map_err(CopyError::Write)?;
+    let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());
+    for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(ABORTED_STEP) {
+        log.store_aborted(step).map_err(CopyError::Write)?;
+    }
+    log.update_config(Arc::clone(old.config()));
+    log.set_high_watermark(partition.high_watermark());
+    log.set_producer_snapshot(end, producer_state::snapshot_of(partition));
+    log.flush().map(drop).map_err(CopyError::Write)
+}
+
+/// Truncates a copy from before a restart to the part that equals the log.
+pub(crate) fn truncate_to_match(copy: &mut Log, log: &Log) -> Result<(), Fault> {
+    if log.reader().cleaned_to().is_some() {
+        // The log may have been cleaned while the copy's dir was offline. Deleted keys must not return.
+        return copy.truncate_fully_and_start_at(log.log_start());
+    }
+    let end = copy.log_end().min(log.log_end());
+    let difference = first_difference(&copy.epochs(), &log.epochs(), log.log_start());
+    let end = difference.map_or(end, |at| at.min(end));
+    if end < copy.log_end() { copy.truncate_to(end) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use bytes::Bytes;
+    use ottla_records::{Batch, BatchBuilder};
+    use ottla_storage::{DirOptions, LogDir, MetaProperties};
+    use ottla_types::{SystemClock, TopicId, TopicPartition};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::ReplicaOptions;
+
+    fn dir(at: &Path) -> Arc<Dir> {
+        let meta =
+            MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: Some(Uuid::from_u128(9)) };
+        meta.format(at).expect("formats");
+        let dir = LogDir::open(at, DirOptions::default(), Arc::new(SystemClock::new())).expect("opens");
+        Arc::new(
+            Dir::open(0, dir, &ReplicaOptions::new(1), Arc::new(SystemClock::new()), &Arc::default())
+                .expect("opens"),
+        )
+    }
+
+    fn append(log: &mut Log, epoch: ottla_types::LeaderEpoch) {
+        let mut builder = BatchBuilder::new(0);
+        builder.append(1, None, Some(b"value"), &[]);
+        let built: Bytes = builder.build();
+        let batch = Batch::parse(&built, 0).expect("built").stamp(log.log_end(), epoch);
+        log.append(&[batch]).expect("appended");
+    }
+
+    #[test]
+    fn truncates_before_the_next_copy_when_truncation_failed() {
+        let here = tempfile::tempdir().expect("a dir");
+        let there = tempfile::tempdir().expect("a dir");
+        let here = dir(here.path());
+        let there = dir(there.path());
+        let name = TopicPartition::new("t", 0);
+        let mut log = here.storage.create_log(&name, TopicId::METADATA, Arc::default()).expect("created");
+        let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");
+        let future = FutureLog::new(there, copy);
+        (0..3).for_each(|_| append(&mut log, 0));
+        let copied = |future: &FutureLog, log: &Log| future.copy(&log.reader(), CHUNK).is_ok();
+        assert!(copied(&future, &log));
+        assert_eq!(future.reader.log_end(), 3);
+        // The log gets other records at the same offsets. The truncation of the copy has failed.
+        log.truncate_to(1).expect("truncated");
+        (0..2).for_each(|_| append(&mut log, 1));
+        future.truncate_at.fetch_min(1, Ordering::AcqRel);
+        assert!(copied(&future, &log));
+        assert_eq!(future.reader.epochs(), [(0, 0), (1, 1)]);
+        assert_eq!((future.reader.log_end(), future.truncate_at.load(Ordering::Acquire)), (3, NONE));
+    }
+
+    #[test]
+    fn syncs_whole_copy_before_the_old_log_is_put_aside() {
+        let places = [(); 2].map(|()| tempfile::tempdir().expect("a dir"));
+        let [here, there] = places.each_ref().map(|place| dir(place.path()));
+        let name = TopicPartition::new("t", 0);
+        let mut log = here.storage.create_log(&name, TopicId::METADATA, Arc::default()).expect("created");
+        let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");
+        (0..2).for_each(|_| append(&mut log, 0));
+        log.advance_log_start(1, b"").expect("moved");
+        // The last step then does nothing, as after a power cut just before it.
+        there.storage.promote(&copy).expect("renamed");
+        let before = there.storage.store().syncs();
+        let partition =
+            Partition::new(1, Default::default(), (1, 2), 2, Default::default(), Default::default());
+        let future = FutureLog::new(Arc::clone(&there), copy);
+        assert!(future.replace(&log, &here, &partition).is_some());
+        assert_eq!((future.reader.log_start(), future.reader.recovery_point()), (1, 2));
+        assert!(there.storage.store().syncs() > before, "the log start is not synced");
+    }
+}

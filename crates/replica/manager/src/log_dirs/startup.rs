@@ -1,0 +1,215 @@
+//! Loads the logs of all dirs at the start, and rebuilds their producer state.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use ottla_config::Holding;
+use ottla_records::{Batch, BatchHeader};
+use ottla_service::Alarm;
+use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
+use ottla_storage_core::ProducerTable;
+use ottla_types::{Clock, Offset, TopicId, TopicPartition};
+use parking_lot::Mutex;
+
+use super::Dir;
+use crate::{
+    ReplicaOptions,
+    producer_state::{ProducerMemory, from_snapshot, replay_batch},
+    settings::log_config,
+};
+
+/// A log that the start has found, and its producers.
+pub(crate) struct Found {
+    pub(crate) log: Log,
+    pub(crate) producers: ProducerTable,
+}
+
+/// The logs of all dirs, by partition.
+#[derive(Default)]
+pub(crate) struct Logs {
+    pub(crate) found: HashMap<TopicPartition, (Arc<Dir>, Found)>,
+    /// Further logs of partitions in `found`. The first image decides which one stays.
+    pub(crate) duplicates: Vec<(Arc<Dir>, Found)>,
+    /// Future logs: copies that were to replace a log in another dir (KIP-113).
+    pub(crate) futures: HashMap<TopicPartition, (Arc<Dir>, Log)>,
+    /// Partitions whose logs cannot be opened.
+    pub(crate) damaged: HashSet<TopicPartition>,
+    /// Logs that had records, and that no dir has any more.
+    pub(crate) missing: HashMap<TopicPartition, (Arc<Dir>, MissingLog)>,
+}
+
+impl Logs {
+    /// True if the partition has a log, also if it is damaged or a copy.
+    pub(crate) fn has(&self, name: &TopicPartition) -> bool {
+        self.found.contains_key(name) || self.futures.contains_key(name) || self.damaged.contains(name)
+    }
+
+    /// True if records are gone that were on disk.
+    pub(crate) fn has_loss(&self) -> bool {
+        let mut logs = self.found.values().chain(&self.duplicates);
+        !self.missing.is_empty() || logs.any(|(_, found)| found.log.loss().is_some())
+    }
+}
+
+/// Loads all dirs. A dir that cannot be loaded goes offline. Returns the last fault if no dir can be loaded.
+pub(crate) fn load(
+    storages: Vec<LogDir>,
+    options: &ReplicaOptions,
+    clock: &Arc<dyn Clock>,
+    alarm: &Arc<Alarm>,
+) -> Result<(Vec<Arc<Dir>>, Logs), Fault> {
+    let mut dirs = Vec::new();
+    let mut logs = Logs::default();
+    let count = storages.len();
+    let mut failed = 0;
+    let mut missing = Vec::new();
+    let memory = ProducerMemory::new(options, Arc::clone(clock)).for_loading();
+    let holdings = Arc::default();
+    for (number, storage) in storages.into_iter().enumerate() {
+        let dir = Arc::new(Dir::open(number, storage, options, Arc::clone(clock), alarm)?);
+        dirs.push(Arc::clone(&dir));
+        let finder = Finder::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
+        if let Err(fault) = dir.storage.load(&finder) {
+            failed += 1;
+            if failed == count || fault.is_out_of_descriptors() {
+                return Err(fault);
+            }
+            // The dir must not be in service without its logs, whatever the fault is.
+            dir.go_offline(&fault);
+            continue;
+        }
+        for found in std::mem::take(&mut *finder.found.lock()) {
+            let name = found.log.partition().clone();
+            logs.duplicates.extend(logs.found.insert(name, (Arc::clone(&dir), found)));
+        }
+        logs.damaged.extend(finder.damaged.into_inner());
+        missing.extend(finder.missing.into_inner().into_iter().map(|log| (Arc::clone(&dir), log)));
+        for Found { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
+            if logs.futures.contains_key(log.partition()) {
+                let path = log.reader().path();
+                tracing::warn!("A second copy of {} is removed: {}", log.partition(), path.display());
+                dir.storage.remove_log(log)?;
+            } else {
+                logs.futures.insert(log.partition().clone(), (Arc::clone(&dir), log));
+            }
+        }
+    }
+    for (dir, log) in missing {
+        let moved = logs.found.get(&log.partition).map(|(_, found)| found.log.log_end());
+        if moved.is_some_and(|end| end >= log.synced) || logs.damaged.contains(&log.partition) {
+            // The whole log has moved to another dir.
+            dir.fail_on_error(dir.storage.forget_missing(&log.partition));
+        } else {
+            logs.missing.insert(log.partition.clone(), (dir, log));
+        }
+    }
+    Ok((dirs, logs))
+}
+
+/// Opens a closed log without its lost records, and logs the price.
+pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
+    let finder =
+        Finder::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
+    closed.salvage(finder.load_into(&finder.found), &mut |price| {
+        tracing::warn!("{} is salvaged after an unclean election, which {price}", closed.partition());
+        true
+    })?;
+    Ok(finder.found.lock().pop())
+}
+
+/// Collects the logs of one dir. Several threads call it at the same time.
+struct Finder {
+    config: Arc<LogConfig>,
+    found: Arc<Mutex<Vec<Found>>>,
+    futures: Arc<Mutex<Vec<Found>>>,
+    damaged: Mutex<Vec<TopicPartition>>,
+    missing: Mutex<Vec<MissingLog>>,
+    memory: ProducerMemory,
+    /// The memory of the producers in all loaded logs.
+    holdings: Arc<Mutex<Vec<Holding>>>,
+}
+
+impl Finder {
+    fn new(config: Arc<LogConfig>, memory: &ProducerMemory, holdings: &Arc<Mutex<Vec<Holding>>>) -> Self {
+        Self {
+            config,
+            found: Arc::default(),
+            futures: Arc::default(),
+            damaged: Mutex::default(),
+            missing: Mutex::default(),
+            memory: memory.clone(),
+            holdings: Arc::clone(holdings),
+        }
+    }
+
+    fn load_into(&self, found: &Arc<Mutex<Vec<Found>>>) -> Box<dyn PartitionLoader> {
+        Box::new(OneLog {
+            config: Arc::clone(&self.config),
+            producers: ProducerTable::default(),
+            memory: self.memory.clone(),
+            holding: self.memory.holding(),
+            holdings: Arc::clone(&self.holdings),
+            found: Arc::clone(found),
+        })
+    }
+}
+
+impl Loader for Finder {
+    fn begin(&self, _: &TopicPartition, _: TopicId) -> Box<dyn PartitionLoader> {
+        self.load_into(&self.found)
+    }
+
+    fn begin_future(&self, _: &TopicPartition, _: TopicId) -> Option<Box<dyn PartitionLoader>> {
+        Some(self.load_into(&self.futures))
+    }
+
+    fn missing(&self, log: MissingLog) {
+        self.missing.lock().push(log);
+    }
+
+    fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {
+        if !fault.is_damage() {
+            return Err(fault);
+        }
+        tracing::error!(
+            "{partition} stays offline on this broker, and its directory is left unchanged: {fault}"
+        );
+        self.damaged.lock().push(partition.clone());
+        Ok(())
+    }
+}
+
+struct OneLog {
+    config: Arc<LogConfig>,
+    producers: ProducerTable,
+    memory: ProducerMemory,
+    holding: Holding,
+    holdings: Arc<Mutex<Vec<Holding>>>,
+    found: Arc<Mutex<Vec<Found>>>,
+}
+
+impl PartitionLoader for OneLog {
+    fn config(&self) -> Arc<LogConfig> {
+        Arc::clone(&self.config)
+    }
+
+    fn restore(&mut self, _: Offset, snapshot: &[u8]) -> bool {
+        let restored = from_snapshot(snapshot);
+        restored.map(|producers| self.producers = producers).is_some()
+    }
+
+    fn batch(&mut self, header: &BatchHeader, control: Option<&Batch>) {
+        replay_batch(&mut self.producers, header, control);
+        self.memory.count(&mut self.producers, &mut self.holding);
+    }
+
+    fn done(mut self: Box<Self>, log: Log) {
+        self.memory.count(&mut self.producers, &mut self.holding);
+        if self.holding.bytes() > 0 {
+            self.holdings.lock().push(self.holding);
+        }
+        self.found.lock().push(Found { log, producers: self.producers });
+    }
+}

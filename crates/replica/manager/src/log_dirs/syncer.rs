@@ -1,0 +1,245 @@
+//! Threads that sync the logs of a log dir for acknowledgements. All requests that arrive while their log is
+//! synced share the log's next sync. The slower the disk, the more logs are synced at once (ADR 0051).
+
+use std::{
+    collections::{HashMap, VecDeque},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_service::Thread;
+use ottla_storage::{Fault, LogDir, LogReader};
+use ottla_types::{Clock, ErrorCode, Offset};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::slow_calls::{DiskCall, SlowCalls};
+use crate::purgatory::ticket::Pending;
+
+/// Number of threads that each log dir has from its start on.
+const MIN_THREADS: usize = 4;
+
+/// Duration of a sync for which another log may be synced at the same time. So more threads never cause over
+/// 8,000 syncs per second. On a fast disk, they would only make the syncs smaller, and cost processor time.
+const TIME_PER_THREAD: Duration = Duration::from_micros(125);
+
+/// An acknowledgement that waits for the disk.
+struct Job {
+    up_to: Offset,
+    pending: Arc<Pending>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Logs that no thread has taken yet.
+    due: VecDeque<Arc<LogReader>>,
+    /// The jobs of each log that is due or being synced, by the address of the log.
+    jobs: HashMap<usize, Vec<Job>>,
+    /// The jobs that threads have taken, by the address of the log.
+    taken: HashMap<usize, Arc<[Job]>>,
+    threads: Vec<Thread>,
+    /// Number of threads that wait and are not notified yet.
+    idle: usize,
+    /// Duration of the last sync.
+    last_sync: Duration,
+    stopped: bool,
+}
+
+impl Queue {
+    /// Returns the number of threads that sync a log, or are about to take one.
+    fn busy(&self) -> usize {
+        self.threads.len().saturating_sub(self.idle)
+    }
+}
+
+struct SyncState {
+    name: String,
+    clock: Arc<dyn Clock>,
+    max_threads: usize,
+    failed: Box<dyn Fn(&Fault) + Send + Sync>,
+    slow: Arc<SlowCalls>,
+    queue: Mutex<Queue>,
+    arrived: Condvar,
+}
+
+/// The queue of the threads. The network limits the requests in flight, and thereby the jobs.
+pub(crate) struct Syncer {
+    shared: Arc<SyncState>,
+}
+
+impl Syncer {
+    /// Starts the threads of a dir. They call `failed` if a sync fails.
+    pub(crate) fn start(
+        name: &str,
+        dir: &LogDir,
+        slow: Arc<SlowCalls>,
+        failed: impl Fn(&Fault) + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let shared = Arc::new(SyncState {
+            name: name.to_owned(),
+            clock: Arc::clone(dir.clock()),
+            max_threads: dir.max_threads(),
+            slow,
+            failed: Box::new(failed),
+            queue: Mutex::default(),
+            arrived: Condvar::new(),
+        });
+        let syncer = Self { shared };
+        for _ in 0..MIN_THREADS {
+            syncer.shared.add_thread(&mut syncer.shared.queue.lock())?;
+        }
+        Ok(syncer)
+    }
+
+    /// Completes a step of `pending` once all records before `up_to` are synced.
+    pub(crate) fn sync(&self, log: Arc<LogReader>, up_to: Offset, pending: Arc<Pending>) {
+        let mut queue = self.shared.queue.lock();
+        if queue.stopped {
+            return pending.fail(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        let job = Job { up_to, pending };
+        if let Some(jobs) = queue.jobs.get_mut(&address(&log)) {
+            return jobs.push(job);
+        }
+        queue.jobs.insert(address(&log), vec![job]);
+        queue.due.push_back(log);
+        // A busy thread checks the queue before it sleeps, and needs no notification.
+        if queue.idle > 0 && queue.busy() < self.shared.allowed_threads(&queue) {
+            queue.idle -= 1;
+            drop(queue);
+            self.shared.arrived.notify_one();
+        }
+    }
+
+    /// Fails the acknowledgements of a log, because the disk hangs. The log is still synced if it returns.
+    pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
+        let queue = self.shared.queue.lock();
+        let taken = queue.taken.get(&address(log)).into_iter().flat_map(|jobs| jobs.iter());
+        let queued = queue.jobs.get(&address(log)).into_iter().flatten();
+        taken.chain(queued).for_each(|job| job.pending.fail(ErrorCode::KAFKA_STORAGE_ERROR));
+    }
+
+    /// Completes the queued jobs, then ends the threads.
+    pub(crate) fn stop(&self) {
+        let threads = {
+            let mut queue = self.shared.queue.lock();
+            queue.stopped = true;
+            std::mem::take(&mut queue.threads)
+        };
+        self.shared.arrived.notify_all();
+        threads.into_iter().for_each(Thread::join);
+    }
+}
+
+impl Drop for Syncer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl SyncState {
+    fn add_thread(self: &Arc<Self>, queue: &mut Queue) -> io::Result<()> {
+        let shared = Arc::clone(self);
+        queue.threads.push(Thread::start(&self.name, move || shared.work())?);
+        Ok(())
+    }
+
+    fn allowed_threads(&self, queue: &Queue) -> usize {
+        threads_for(queue.last_sync, self.max_threads)
+    }
+
+    fn work(self: &Arc<Self>) {
+        let mut next = self.next(&mut self.queue.lock());
+        while let Some((log, jobs)) = next {
+            let took = self.complete(&log, &jobs);
+            let mut queue = self.queue.lock();
+            queue.taken.remove(&address(&log));
+            queue.last_sync = took.unwrap_or(queue.last_sync);
+            if queue.jobs.get(&address(&log)).is_some_and(|jobs| !jobs.is_empty()) {
+                queue.due.push_back(log);
+            } else {
+                queue.jobs.remove(&address(&log));
+                // A waiting thread must not keep a log, and with it the lock of the log dir.
+                drop(log);
+            }
+            next = self.next(&mut queue);
+        }
+    }
+
+    /// Syncs a log and completes its jobs. Returns the duration of the sync. `None` if an earlier sync has
+    /// covered the records.
+    fn complete(&self, log: &Arc<LogReader>, jobs: &[Job]) -> Option<Duration> {
+        let is_due = jobs.iter().any(|job| job.up_to > log.recovery_point());
+        let started = self.clock.monotonic();
+        let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.failed).is_ok();
+        let took = self.clock.monotonic().saturating_sub(started);
+        if is_due {
+            log.background().synced(took);
+            self.slow.add(DiskCall::Sync, took);
+        }
+        for Job { pending, .. } in jobs {
+            if is_synced { pending.step() } else { pending.fail(ErrorCode::KAFKA_STORAGE_ERROR) }
+        }
+        is_due.then_some(took)
+    }
+
+    /// Waits for a log that is due, and takes its jobs. Returns `None` once the syncer is stopped and the
+    /// queue is empty.
+    fn next(self: &Arc<Self>, queue: &mut MutexGuard<'_, Queue>) -> Option<(Arc<LogReader>, Arc<[Job]>)> {
+        loop {
+            if queue.busy() <= self.allowed_threads(queue)
+                && let Some(log) = queue.due.pop_front()
+            {
+                self.call_for_help(queue);
+                let jobs = queue.jobs.get_mut(&address(&log)).map(std::mem::take);
+                let jobs = Arc::from(jobs.unwrap_or_default());
+                queue.taken.insert(address(&log), Arc::clone(&jobs));
+                return Some((log, jobs));
+            }
+            if queue.stopped {
+                return None;
+            }
+            queue.idle += 1;
+            self.arrived.wait(queue);
+        }
+    }
+
+    /// Wakes or starts one more thread if logs wait for it. That thread does the same.
+    ///
+    /// Only sync threads call this, so that a worker never spends its time on starting a thread.
+    fn call_for_help(self: &Arc<Self>, queue: &mut Queue) {
+        if queue.due.is_empty() || queue.stopped || queue.busy() >= self.allowed_threads(queue) {
+            return;
+        }
+        if queue.idle > 0 {
+            queue.idle -= 1;
+            self.arrived.notify_one();
+        } else {
+            // Without another thread, the logs only wait longer.
+            let _ = self.add_thread(queue);
+        }
+    }
+}
+
+/// Returns how many logs may be synced at the same time, if the last sync took `last_sync`.
+fn threads_for(last_sync: Duration, max_threads: usize) -> usize {
+    let wanted = usize::try_from(last_sync.as_micros() / TIME_PER_THREAD.as_micros()).unwrap_or(usize::MAX);
+    wanted.min(max_threads).max(MIN_THREADS)
+}
+
+/// Identifies a log while it is in the queue.
+fn address(log: &Arc<LogReader>) -> usize {
+    Arc::as_ptr(log).addr()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn allows_more_threads_when_syncs_are_slow() {
+        let threads = |micros| threads_for(Duration::from_micros(micros), 64);
+        assert_eq!([0, 400, 2_000, 8_000, 9_000_000].map(threads), [4, 4, 16, 64, 64]);
+        assert_eq!(threads_for(Duration::from_secs(1), 1), MIN_THREADS);
+    }
+}

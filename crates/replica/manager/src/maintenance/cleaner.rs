@@ -1,0 +1,363 @@
+//! Compacts logs (`cleanup.policy=compact`), on threads of its own.
+//!
+//! Each thread takes the log with the largest share of dirty bytes, and cleans it. If no log is due, it waits
+//! for `log.cleaner.backoff.ms`. The rules are in `ottla_storage_core::compaction`. Leaders and followers
+//! clean their own logs.
+//!
+//! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other
+//! logs.
+
+mod run;
+mod status;
+mod throttle;
+
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use ottla_metrics::Gauge;
+use ottla_service::{Alarm, Worker};
+use ottla_storage::{Fault, SealedSegment};
+use ottla_storage_core::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
+use ottla_types::{Millis, Offset, TopicPartitionId};
+use parking_lot::Mutex;
+
+pub use self::status::CleanerStatus;
+use self::{run::Run, status::LastCleaning, throttle::Pace};
+use crate::{
+    DiskState, HostedTopic, Replica,
+    log_dirs::Dirs,
+    partition::{Owned, Place},
+    registry::Registry,
+    settings::cleaning_limits,
+};
+
+/// Time in ms until a log is tried again after an error that may be temporary, such as a full disk.
+const RETRY_MS: i64 = 300_000;
+
+/// Additional free bytes after which a log that did not fit is tried again at once.
+const MORE_ROOM: u64 = 1 << 20;
+
+/// Time without idle moments after which a thread does not yield to current traffic any more. Producers write
+/// more than it can clean with rests, and the disk would fill.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// Cleans logs.
+pub(crate) struct Cleaner {
+    registry: Arc<Registry>,
+    dirs: Arc<Dirs>,
+    /// Logs to clean, each with its share of dirty bytes. The dirtiest is last.
+    due: Mutex<Vec<(f64, TopicPartitionId)>>,
+    /// Never locked while a disk is used, because metrics need it.
+    backlog: Mutex<Backlog>,
+    pace: Pace,
+    /// Bytes of the maps of all threads.
+    maps: Gauge,
+    /// `None` after [`stop`](Self::stop).
+    threads: Mutex<Option<Vec<Worker>>>,
+}
+
+/// A failed cleaning, and the state of its log dir at its begin.
+#[derive(Clone, Copy)]
+struct Failure {
+    /// Time of the next attempt, unless the dir changes before.
+    retry: Millis,
+    /// Number of repairs in the dir.
+    repairs: u64,
+    /// Free bytes of the disk, and the end of the log's sealed segments. `None` if space was not the cause.
+    space: Option<(u64, Offset)>,
+}
+
+impl Failure {
+    fn lasts(&self, place: &Place, now: Millis) -> bool {
+        let dir = &place.dir;
+        let free = place.dir.space().measured().map_or(0, |(_, free)| free);
+        // New segments may shrink, even if older ones cannot.
+        let has_changed =
+            |(before, sealed)| free >= before + MORE_ROOM || place.reader.sealed_end() != sealed;
+        self.retry > now && dir.counts.repaired.get() == self.repairs && !self.space.is_some_and(has_changed)
+    }
+}
+
+/// Results of the last search for logs to clean, and of the last cleanings.
+struct Backlog {
+    /// Time at which `due` was filled.
+    listed: Millis,
+    /// Logs that could not be cleaned.
+    failed: HashMap<TopicPartitionId, Failure>,
+    /// Largest share of dirty bytes of a log, when `due` was filled.
+    max_ratio: f64,
+    last: LastCleaning,
+}
+
+/// A log that a thread cleans, with its segments at the start of the cleaning.
+struct Taken {
+    place: Arc<Place>,
+    /// The sealed segments up to the end of the dirty part.
+    segments: Vec<SealedSegment>,
+    dirtiness: Dirtiness,
+    /// True if the cleaning must end early, because the log moves to another log dir.
+    ends: Arc<AtomicBool>,
+}
+
+impl Taken {
+    /// Takes a log, unless another thread has it or it moves to another log dir. A truncation would change
+    /// the assessment, so the lock is held until the segments are listed.
+    fn new(replica: &Replica, now: Millis) -> Option<Self> {
+        replica.with_unless(DiskState::Stalls, |owned| {
+            let dirtiness = dirtiness(replica, now).filter(|found| found.due && is_free(owned))?;
+            let ends = Arc::clone(owned.cleaning.insert(Arc::default()));
+            let place = Arc::clone(&replica.place());
+            Some(Self { segments: place.reader.sealed_segments(dirtiness.end), place, dirtiness, ends })
+        })?
+    }
+}
+
+fn is_free(owned: &Owned) -> bool {
+    owned.cleaning.is_none() && owned.future.is_none() && !owned.lacks_producers
+}
+
+impl Cleaner {
+    pub(crate) fn new(registry: Arc<Registry>, dirs: Arc<Dirs>) -> Self {
+        let backlog = Backlog {
+            listed: registry.clock.ticks(),
+            failed: HashMap::new(),
+            max_ratio: 0.0,
+            last: LastCleaning::default(),
+        };
+        let threads = Mutex::new(Some(Vec::new()));
+        let backlog = Mutex::new(backlog);
+        let pace = Pace::default();
+        Self { registry, dirs, due: Mutex::default(), backlog, pace, maps: Gauge::default(), threads }
+    }
+
+    /// Returns the bytes of the maps of all threads.
+    pub(crate) fn map_bytes(&self) -> usize {
+        usize::try_from(self.maps.get()).unwrap_or(0)
+    }
+
+    /// Starts the first thread, unless `log.cleaner.enable` is false. Each thread starts the next one.
+    pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
+        let config = self.registry.config();
+        if config.cleaner.threads == 0 {
+            tracing::warn!("No log is compacted because log.cleaner.threads is 0: set it to 1 or more");
+        }
+        if config.cleaner.enable { self.add_thread(1) } else { Ok(()) }
+    }
+
+    /// Ends all threads. A cleaning in progress ends early, without damage to the log.
+    pub(crate) fn stop(&self) {
+        // The lock is released before the wait, because a thread that starts another one needs the lock.
+        let threads = self.threads.lock().take();
+        threads.iter().flatten().for_each(Worker::stop);
+    }
+
+    /// Starts another thread if there are fewer than `count`.
+    fn add_thread(self: &Arc<Self>, count: usize) -> io::Result<()> {
+        let mut threads = self.threads.lock();
+        let Some(threads) = threads.as_mut().filter(|threads| threads.len() < count) else { return Ok(()) };
+        let number = threads.len();
+        let worker = Worker::default();
+        let cleaner = Arc::clone(self);
+        let alarm = Arc::clone(&worker.alarm);
+        worker.start(&format!("log-cleaner-{number}"), move || cleaner.run(number, &alarm))?;
+        threads.push(worker);
+        Ok(())
+    }
+
+    fn run(self: &Arc<Self>, number: usize, alarm: &Arc<Alarm>) {
+        let mut busy_since = None;
+        loop {
+            let config = self.registry.config().cleaner.clone();
+            let wanted = usize::try_from(config.threads).unwrap_or(0);
+            // A hung disk may hold all threads. So a spare one waits, if there are other disks.
+            let hung = self.dirs.opened().iter().filter(|dir| dir.hangs()).count();
+            let threads = if wanted == 0 { 0 } else { wanted + hung };
+            if let Err(error) = self.add_thread(threads + usize::from(self.dirs.opened().len() > 1)) {
+                tracing::warn!(%error, "cannot start another log cleaner thread");
+            }
+            // `log.cleaner.threads` can change while the broker runs. Surplus threads only wait. With 0
+            // threads, no log is compacted, as in Kafka.
+            let since = *busy_since.get_or_insert_with(|| self.registry.clock.monotonic());
+            let cleaned = number < threads && self.clean_dirtiest(alarm, since);
+            if !cleaned {
+                busy_since = None;
+            }
+            let pause = if cleaned { 0 } else { config.backoff_ms.max(1).unsigned_abs() };
+            let pause = Duration::from_millis(pause);
+            if !alarm.sleep(pause) {
+                return;
+            }
+        }
+    }
+
+    /// Cleans the dirtiest log. Returns false if no log is due. `busy_since` is the time since which this
+    /// thread always had a log to clean.
+    pub(crate) fn clean_dirtiest(&self, alarm: &Alarm, busy_since: Duration) -> bool {
+        let Some((replica, log)) = self.take_dirtiest() else { return false };
+        let run = Run {
+            replica: &replica,
+            log: &log,
+            registry: &self.registry,
+            pace: &self.pace,
+            maps: &self.maps,
+            map_bytes: Default::default(),
+            alarm,
+            yields_until: busy_since + PATIENCE,
+            transfer: Default::default(),
+            skipped: Default::default(),
+        };
+        let started = self.registry.clock.monotonic();
+        let dir = &log.place.dir;
+        dir.activity.note_use();
+        let repairs = dir.counts.repaired.get();
+        let space = dir.storage.space().ok().map(|(_, free)| (free, log.place.reader.sealed_end()));
+        match run.clean() {
+            Ok(Some(cleaned)) => {
+                let time = self.registry.clock.monotonic().saturating_sub(started);
+                self.backlog.lock().last = LastCleaning::new(&cleaned, time);
+            }
+            Ok(None) => {}
+            Err(fault) => {
+                if let Some(wait) = report(&replica, &log.place, &fault) {
+                    let retry = self.registry.clock.ticks().plus(wait);
+                    let space = if is_full(&fault) { space } else { None };
+                    self.backlog.lock().failed.insert(replica.id(), Failure { retry, repairs, space });
+                }
+            }
+        }
+        replica.with(|owned| owned.cleaning = None);
+        true
+    }
+
+    fn take_dirtiest(&self) -> Option<(Arc<Replica>, Taken)> {
+        let now = self.registry.clock.ticks();
+        let wall = self.registry.clock.earliest();
+        let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
+        let lists = is_old || self.due.lock().is_empty();
+        if lists {
+            // No lock is held here, because a disk may begin to hang.
+            for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
+                dir.fail_on_error(dir.storage.write_cleaned_offsets());
+            }
+        }
+        let mut due = self.due.lock();
+        if lists {
+            *due = self.list_due(now, wall);
+        }
+        while let Some((_, id)) = due.pop() {
+            let Some(replica) = self.registry.by_id(id) else { continue };
+            if let Some(log) = Taken::new(&replica, wall) {
+                return Some((replica, log));
+            }
+        }
+        None
+    }
+
+    /// Lists the logs that are due. Runs at intervals and not for each cleaning, because there can be many
+    /// logs.
+    fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
+        let failed = {
+            let failed = &mut self.backlog.lock().failed;
+            let by_id = |id| self.registry.by_id(id);
+            failed
+                .retain(|id, failure| by_id(*id).is_some_and(|replica| failure.lasts(&replica.place(), now)));
+            failed.clone()
+        };
+        let topics = self.registry.topics();
+        let replicas = topics.iter().filter(|topic| is_compacted(topic)).flat_map(|topic| topic.replicas());
+        let mut max_ratio = 0.0;
+        let due = |replica: &Arc<Replica>| {
+            let id = replica.id();
+            let found = dirtiness(replica, wall)?;
+            max_ratio = f64::max(max_ratio, found.ratio);
+            let wanted = found.due
+                && !failed.contains_key(&id)
+                && replica.with_unless(DiskState::Stalls, |owned| is_free(owned)) == Some(true);
+            wanted.then_some((found.ratio, id))
+        };
+        let mut due: Vec<_> = replicas.filter_map(due).collect();
+        due.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+        let mut backlog = self.backlog.lock();
+        backlog.max_ratio = max_ratio;
+        backlog.listed = now;
+        due
+    }
+}
+
+/// True if the topic is compacted. All its partitions have the same settings, so the first replica is enough.
+fn is_compacted(topic: &HostedTopic) -> bool {
+    topic.replicas().next().is_some_and(|replica| replica.settings.load().cleanup_compact)
+}
+
+/// Assesses the log of a replica. `None` if it has nothing to clean, or is not compacted any more.
+fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
+    let place = replica.place();
+    let view = replica.view();
+    let settings = replica.settings.load();
+    let cleaned_to = place.reader.cleaned_to();
+    // Most logs are clean. This check avoids listing their segments.
+    let is_clean = place.reader.sealed_end() <= cleaned_to.unwrap_or(view.log_start);
+    if is_clean
+        || !settings.cleanup_compact
+        || !replica.is_in_service()
+        || replica.disk_state() != DiskState::Answers
+    {
+        return None;
+    }
+    let facts = |segment: ottla_storage::SegmentInfo| SegmentFacts {
+        base: segment.base_offset,
+        size: segment.size,
+        first_timestamp: segment.first_timestamp,
+        max_timestamp: segment.max_timestamp,
+    };
+    let segments: Vec<SegmentFacts> = place.reader.segments().into_iter().map(facts).collect();
+    let log = LogFacts {
+        segments: &segments,
+        log_start: view.log_start,
+        log_end: view.log_end,
+        last_stable_offset: view.last_stable_offset,
+        cleaned_to,
+    };
+    assess(&log, &cleaning_limits(&settings), now)
+}
+
+/// Logs why a log was not cleaned. Returns the time until the next attempt, in ms.
+fn report(replica: &Replica, place: &Place, fault: &Fault) -> Option<i64> {
+    let name = &replica.name;
+    if place.reader.is_removed() || place.dir.is_offline() {
+        return None;
+    }
+    match fault {
+        _ if fault.unreadable_segment().is_some() => {
+            tracing::error!("{name} is not compacted until it is repaired: {fault}");
+            replica.fail(fault);
+            Some(i64::MAX / 2)
+        }
+        _ if matches!(fault, Fault::Damaged { .. } | Fault::Broken { .. }) || lacks_memory(fault) => {
+            tracing::error!("{name} is not compacted any more until the broker restarts: {fault}");
+            Some(i64::MAX / 2)
+        }
+        // A failed sync is harmless here: only the new segment was synced, and that segment is dropped.
+        _ if is_full(fault) => {
+            tracing::warn!("{name} is compacted later because its disk is full: {fault}");
+            Some(RETRY_MS)
+        }
+        _ => {
+            place.dir.fail(fault);
+            Some(RETRY_MS)
+        }
+    }
+}
+
+fn lacks_memory(fault: &Fault) -> bool {
+    matches!(fault, Fault::Io { source, .. } if source.kind() == io::ErrorKind::OutOfMemory)
+}
+
+fn is_full(fault: &Fault) -> bool {
+    const FULL: [io::ErrorKind; 2] = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+    matches!(fault, Fault::Io { source, .. } if FULL.contains(&source.kind()))
+}

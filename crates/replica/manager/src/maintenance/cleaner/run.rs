@@ -1,0 +1,403 @@
+//! One cleaning of one log: reads it twice, and replaces its segments group by group.
+
+use std::{
+    cell::Cell, hash::RandomState, io, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration,
+};
+
+use ottla_metrics::Gauge;
+use ottla_records::{BatchError, BatchHeader, DEFAULT_RECORD_LIMIT, record_limit, write_empty};
+use ottla_service::Alarm;
+use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfer, Transfers};
+use ottla_storage_core::compaction::{
+    BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
+};
+use ottla_types::Offset;
+
+use super::{Taken, is_full, throttle::Pace};
+use crate::{Replica, producer_state, registry::Registry};
+
+/// Minimum number of bytes that are read at once. Smaller steps cost three times as much processor time.
+const MIN_STEP: usize = 512 << 10;
+
+/// Longest pause for `log.cleaner.io.max.bytes.per.second`. Longer waits consist of several pauses, so that a
+/// new rate takes effect soon.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// Size of the cleaned segments in bytes.
+pub(super) struct Cleaned {
+    pub(super) before: u64,
+    pub(super) after: u64,
+}
+
+/// Reason why a cleaning ends early.
+pub(super) enum End {
+    /// The broker stops, or the log moves to another dir, or was truncated or removed.
+    Stopped,
+    Failed(Fault),
+}
+
+impl From<Fault> for End {
+    fn from(fault: Fault) -> Self {
+        Self::Failed(fault)
+    }
+}
+
+impl End {
+    /// Returns `Stopped` if the log has lost some of `segments`. Retention, truncations and deletions of
+    /// topics remove files that a cleaning reads.
+    fn unless_outdated(self, segments: &[SealedSegment]) -> Self {
+        if SealedSegment::are_outdated(segments) { Self::Stopped } else { self }
+    }
+}
+
+/// A cleaning with the parts that it uses.
+pub(super) struct Run<'a> {
+    pub(super) replica: &'a Replica,
+    pub(super) log: &'a Taken,
+    pub(super) registry: &'a Registry,
+    pub(super) pace: &'a Pace,
+    pub(super) alarm: &'a Alarm,
+    /// Monotonic time until which the cleaning yields to current traffic.
+    pub(super) yields_until: Duration,
+    /// The running transfer, which includes the work on its records.
+    pub(super) transfer: Cell<Option<Transfer<'a>>>,
+    /// The error of the last segment that was skipped, because its copy did not fit on the disk.
+    pub(super) skipped: Cell<Option<Fault>>,
+    /// Bytes of the maps of all threads.
+    pub(super) maps: &'a Gauge,
+    /// This cleaning's share of `maps`.
+    pub(super) map_bytes: Cell<i64>,
+}
+
+impl Run<'_> {
+    /// Cleans the log. Returns `None` if the cleaning ends early.
+    pub(super) fn clean(&self) -> Result<Option<Cleaned>, Fault> {
+        let cleaned = self.try_clean();
+        self.count_map(0);
+        match cleaned {
+            Ok(cleaned) => Ok(Some(cleaned)),
+            Err(End::Stopped) => Ok(None),
+            Err(End::Failed(fault)) => Err(fault),
+        }
+    }
+
+    fn try_clean(&self) -> Result<Cleaned, End> {
+        let Taken { place, segments, dirtiness: Dirtiness { first_dirty, end, .. }, .. } = self.log;
+        // A cleaning deletes records that newer records replace, so the newer ones must be on disk first. So
+        // must the markers of their transactions, which can be anywhere after `end`.
+        place.reader.sync_up_to(place.reader.log_end())?;
+        let mut buffer = Vec::new();
+        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts()?);
+        if !self.may_forget_deletions() {
+            cleaning.keep_deletions();
+        }
+        self.index(segments, &mut cleaning, &mut buffer)?;
+        let to = cleaning.end();
+        let facts: Vec<SegmentFacts> = segments.iter().map(facts_of).collect();
+        let settings = self.replica.settings.load_full();
+        let mut before = 0;
+        let mut after = 0;
+        for group in groups(&facts, to, *end, settings.segment_bytes.into()) {
+            before += facts[group.clone()].iter().map(|segment| segment.size).sum::<u64>();
+            let interval = settings.index_interval_bytes;
+            after += self.rewrite_remaining(&segments[group], &mut cleaning, &mut buffer, interval)?;
+        }
+        if let Some(fault) = self.skipped.take() {
+            // The skipped records have newer values in the dirty part, so that part must stay dirty.
+            return Err(fault.into());
+        }
+        if let Some(first) = segments.first() {
+            first.set_cleaned_to(to);
+        }
+        let stats = cleaning.stats();
+        tracing::info!(
+            partition = %self.replica.name, from = first_dirty, to, keys = cleaning.keys(),
+            bytes_before = before, bytes_after = after,
+            records_before = stats.records_read, records_after = stats.records_kept,
+            "compacted a log"
+        );
+        if stats.records_without_key > 0 {
+            tracing::warn!(
+                partition = %self.replica.name, records = stats.records_without_key,
+                "compaction removed records without a key, written before cleanup.policy was compact"
+            );
+        }
+        Ok(Cleaned { before, after })
+    }
+
+    fn count_map(&self, bytes: usize) {
+        let bytes = bytes as i64;
+        self.maps.add(bytes - self.map_bytes.replace(bytes));
+    }
+
+    fn new_map(&self) -> OffsetMap {
+        let Dirtiness { first_dirty, end, .. } = self.log.dirtiness;
+        let config = self.registry.config();
+        let bytes = config.cleaner.dedupe_buffer_size / i64::from(config.cleaner.threads.max(1));
+        let bytes = usize::try_from(bytes).unwrap_or(0);
+        let records = (end - first_dirty).unsigned_abs();
+        OffsetMap::new(RandomState::new(), first_dirty, records, bytes, config.cleaner.io_buffer_load_factor)
+    }
+
+    fn may_forget_deletions(&self) -> bool {
+        let image = self.registry.image();
+        let id = self.replica.id();
+        let partition = image.partition_by_id(id.topic, id.partition);
+        partition.is_some_and(|partition| partition.may_forget_deletions())
+    }
+
+    fn facts(&self) -> Result<CleaningFacts, End> {
+        let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(End::Stopped)?;
+        let now = self.registry.clock.earliest();
+        // A new delete horizon is a timestamp, so it must not count from a time that lags.
+        let lag_ms = self.registry.clock.wall().since(now).max(0);
+        let delete_retention_ms = self.replica.settings.load().delete_retention_ms.saturating_add(lag_ms);
+        Ok(self.replica.with(|owned| {
+            let producers = owned.partition.producers();
+            CleaningFacts {
+                now,
+                delete_retention_ms,
+                high_watermark: owned.partition.high_watermark(),
+                last_records: producers.last_records(),
+                aborted,
+                // The limit must never grow. The keys of an unread batch are not indexed again, so a later
+                // cleaning that reads it would remove tombstones and keep their older values.
+                record_limit: DEFAULT_RECORD_LIMIT,
+                memory_limit: record_limit(),
+            }
+        }))
+    }
+
+    /// Returns the fault for the batch at byte `at`, whose records cannot be read.
+    fn unreadable(&self, piece: Piece<'_>, at: usize, error: &BatchError) -> Fault {
+        let BatchError::TooLarge { limit } = error else { return piece.damaged_at(at) };
+        let cause = format!(
+            "a record decompresses to more than {limit} bytes. Give the node more memory (ottla.memory.bytes)"
+        );
+        let source = io::Error::new(io::ErrorKind::OutOfMemory, cause);
+        Fault::Io { op: "compact", path: self.replica.name.to_string().into(), source }
+    }
+
+    /// First pass: notes the last offset of each key in the dirty segments.
+    fn index(
+        &self,
+        segments: &[SealedSegment],
+        cleaning: &mut Cleaning,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), End> {
+        for segment in segments.iter().filter(|segment| segment.end() > self.log.dirtiness.first_dirty) {
+            let read = segment.read(self, buffer, |piece| {
+                for (at, header, payload) in piece.batches() {
+                    let has_room = cleaning
+                        .index(&header, payload)
+                        .map_err(|error| self.unreadable(piece, at, &error))?;
+                    self.count_map(cleaning.map_bytes());
+                    if !has_room {
+                        return Ok(ControlFlow::Break(()));
+                    }
+                }
+                Ok(ControlFlow::Continue(()))
+            });
+            match read {
+                Ok(true) => {}
+                Ok(false) => break,
+                // Retention has also deleted all records that this segment's keys would replace.
+                Err(_) if segment.is_deleted() => {}
+                Err(end) => return Err(end.unless_outdated(slice::from_ref(segment))),
+            }
+            cleaning.cover(segment.end());
+        }
+        Ok(())
+    }
+
+    /// Second pass: rewrites the segments of a group that retention has not deleted. Begins the group again
+    /// if retention deletes more of them meanwhile. Returns the new size in bytes.
+    fn rewrite_remaining(
+        &self,
+        mut group: &[SealedSegment],
+        cleaning: &mut Cleaning,
+        buffer: &mut Vec<u8>,
+        index_interval: u32,
+    ) -> Result<u64, End> {
+        loop {
+            group = &group[group.partition_point(SealedSegment::is_deleted)..];
+            let Some(first) = group.first() else { return Ok(0) };
+            match self.rewrite_group(group, cleaning, buffer, index_interval) {
+                Err(End::Stopped) if first.is_deleted() => cleaning.rewind(),
+                done => return done,
+            }
+        }
+    }
+
+    /// Replaces the group by one new segment. If the disk has no room for a copy of the group, replaces
+    /// each old segment by its own new one. Returns the new size in bytes.
+    fn rewrite_group(
+        &self,
+        group: &[SealedSegment],
+        cleaning: &mut Cleaning,
+        buffer: &mut Vec<u8>,
+        index_interval: u32,
+    ) -> Result<u64, End> {
+        let rewritten = match SegmentRewrite::begin(group, index_interval) {
+            Err(fault) if fault.is_disk_full() && group.len() > 1 => {
+                let mut alone = |segment| self.rewrite_group(segment, cleaning, buffer, index_interval);
+                // The group is outdated after its first segment, so errors are judged by segment.
+                return group.chunks(1).map(&mut alone).sum();
+            }
+            Ok(new) => self.rewrite(new, group, cleaning, buffer),
+            Err(fault) => Err(fault.into()),
+        };
+        match rewritten.map_err(|end| end.unless_outdated(group)) {
+            Err(End::Failed(fault)) if is_full(&fault) => {
+                // Later segments may shrink enough to make room for this one.
+                cleaning.keep_deletions();
+                self.skipped.set(Some(fault));
+                Ok(group.iter().map(SealedSegment::size).sum())
+            }
+            rewritten => rewritten,
+        }
+    }
+
+    /// Copies the records of the group that stay to the new segment, which then replaces the group. Returns
+    /// the new size in bytes.
+    fn rewrite(
+        &self,
+        mut new: SegmentRewrite,
+        group: &[SealedSegment],
+        cleaning: &mut Cleaning,
+        buffer: &mut Vec<u8>,
+    ) -> Result<u64, End> {
+        let last = self.copy(group, &mut new, cleaning, buffer)?;
+        // The new segment must contain `must_reach`. If necessary, an empty batch extends it.
+        let is_short = new.must_reach().is_some_and(|reach| new.next_offset() <= reach);
+        if let Some(last) = last
+            && is_short
+        {
+            new.add(self, |out| Ok(Some(write_empty(&last, out))))?;
+        }
+        let size = new.size();
+        self.forget_aborted(cleaning.take_aborted_without_batches())?;
+        if new.replace(self)? { Ok(size) } else { Err(End::Stopped) }
+    }
+
+    /// Copies the records that stay. Returns the last header of the old segments.
+    fn copy(
+        &self,
+        group: &[SealedSegment],
+        new: &mut SegmentRewrite,
+        cleaning: &mut Cleaning,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Option<BatchHeader>, End> {
+        let mut last = None;
+        for segment in group {
+            segment.read(self, buffer, |piece| {
+                last = self.copy_piece(piece, cleaning, new)?.or(last);
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(last)
+    }
+
+    /// Writes the batches that stay. Returns the last header of the piece.
+    fn copy_piece(
+        &self,
+        piece: Piece<'_>,
+        cleaning: &mut Cleaning,
+        new: &mut SegmentRewrite,
+    ) -> Result<Option<BatchHeader>, End> {
+        let mut last = None;
+        for (at, header, payload) in piece.batches() {
+            last = Some(header);
+            new.add(self, |out| {
+                match cleaning
+                    .clean(&header, payload, out)
+                    .map_err(|error| self.unreadable(piece, at, &error))?
+                {
+                    BatchOutcome::Unchanged => {
+                        out.extend_from_slice(&piece.bytes[at..at + header.size_in_bytes()]);
+                        Ok(Some(header))
+                    }
+                    BatchOutcome::Rewritten(header) => Ok(Some(header)),
+                    BatchOutcome::Removed => Ok(None),
+                }
+            })?;
+        }
+        Ok(last)
+    }
+
+    /// Forgets aborted transactions whose batches are all gone, also in the producer snapshots.
+    ///
+    /// Fetch responses list aborted transactions. Consumers skip the producer's batches up to the abort
+    /// marker. Later cleanings remove this marker, and consumers would then skip committed records.
+    fn forget_aborted(&self, mut first_offsets: Vec<Offset>) -> Result<(), Fault> {
+        if first_offsets.is_empty() {
+            return Ok(());
+        }
+        first_offsets.sort_unstable();
+        self.replica.with(|owned| {
+            let Some(log) = &mut owned.log else { return Ok(()) };
+            log.forget_aborted(&first_offsets)?;
+            if let Some(producers) = owned.partition.producers_mut() {
+                producers.forget_aborted(&first_offsets);
+            }
+            log.reset_producer_snapshot(producer_state::snapshot_of(&owned.partition));
+            Ok(())
+        })
+    }
+
+    /// True if the cleaning leaves the disk to current traffic.
+    fn yields(&self) -> bool {
+        self.registry.clock.monotonic() < self.yields_until
+    }
+
+    /// False if the broker stops, the log is gone, or a move to another log dir waits for the cleaning's end.
+    fn goes_on(&self) -> bool {
+        !self.alarm.is_stopped()
+            && !self.log.place.reader.is_removed()
+            && !self.log.ends.load(Ordering::Relaxed)
+    }
+}
+
+impl Transfers for Run<'_> {
+    type End = End;
+
+    fn next_bytes(&self) -> usize {
+        if let Some(bytes) = self.log.place.dir.storage.background().step_bytes()
+            && self.yields()
+        {
+            return bytes;
+        }
+        let config = self.registry.config();
+        let bytes = config.cleaner.io_buffer_size / config.cleaner.threads.max(1);
+        usize::try_from(bytes).unwrap_or(0).max(MIN_STEP)
+    }
+
+    /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if they have delayed current
+    /// traffic.
+    fn transferred(&self, bytes: usize) -> Result<(), End> {
+        // The watchdog must notice a hang, even if no client uses this disk.
+        self.log.place.dir.activity.note_use();
+        let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
+        let planned = rate();
+        let now = self.registry.clock.monotonic();
+        let background = self.log.place.dir.storage.background();
+        let rest = match self.transfer.take().map(Transfer::end) {
+            Some(busy) if self.yields() => background.rest_after(busy),
+            _ => Duration::ZERO,
+        };
+        let mut wait = self.pace.wait_after(bytes, planned, now).max(rest);
+        while !wait.is_zero() && rate() == planned && self.goes_on() {
+            let pause = wait.min(MAX_PAUSE);
+            self.alarm.pause(pause);
+            wait -= pause;
+        }
+        self.transfer.set(Some(background.begin()));
+        if self.goes_on() { Ok(()) } else { Err(End::Stopped) }
+    }
+}
+
+fn facts_of(segment: &SealedSegment) -> SegmentFacts {
+    let base = segment.base_offset();
+    let size = segment.size();
+    SegmentFacts { base, size, first_timestamp: -1, max_timestamp: -1 }
+}

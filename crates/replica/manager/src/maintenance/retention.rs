@@ -1,0 +1,207 @@
+//! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
+//!
+//! The rules are in `ottla_storage_core::retention`. Leaders and followers delete their own segments. Of a
+//! tiered log, only copied segments go, and their records stay readable. A check of all logs reads only
+//! memory. Long checks are followed by long pauses, so checks take about one percent of a processor's time at
+//! most.
+//!
+//! The files of a segment are renamed to `.deleted` at once, and removed after `file.delete.delay.ms`.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_service::Alarm;
+use ottla_storage::DetachedHead;
+use ottla_types::{Millis, Offset, TopicPartitionId, millis};
+use parking_lot::Mutex;
+
+use crate::{DiskState, log_dirs::Dir, partition::retention::Due, registry::Registry};
+
+/// The pause after a check is at least this many times as long as the check.
+const PAUSE_FACTOR: u32 = 100;
+/// Longest pause that a long check causes. A check also takes long if it waits for a lock or a stalled disk.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// Deletes the old segments of one log dir.
+pub(crate) struct Retention {
+    registry: Arc<Registry>,
+    dir: Arc<Dir>,
+    checks: Mutex<Checks>,
+    files: Mutex<DeletedFiles>,
+    /// Segments whose timestamps in the future were logged.
+    warned: Mutex<HashMap<TopicPartitionId, Offset>>,
+}
+
+/// Files of deleted segments that wait for their removal.
+#[derive(Default)]
+struct DeletedFiles {
+    /// Segments by the time of their removal, and then by the order of their arrival.
+    segments: BTreeMap<(Millis, u64), DetachedHead>,
+    /// Number of segments that were ever added.
+    added: u64,
+}
+
+impl DeletedFiles {
+    /// Adds files that must be removed at the time `at`.
+    fn add(&mut self, at: Millis, head: DetachedHead) {
+        for segment in head.by_segment() {
+            self.segments.insert((at, self.added), segment);
+            self.added += 1;
+        }
+    }
+
+    /// Returns the earliest time of a removal.
+    fn next_time(&self) -> Option<Millis> {
+        self.segments.first_key_value().map(|((at, _), _)| *at)
+    }
+}
+
+/// Times of the next check.
+struct Checks {
+    next: Millis,
+    /// Earliest time of the next check if the disk is full.
+    earliest: Millis,
+}
+
+impl Checks {
+    /// True if a check is due. A request that comes during this check then causes another one.
+    fn begin(&mut self, now: Millis) -> bool {
+        let is_due = self.next <= now;
+        if is_due {
+            self.next = Millis(i64::MAX);
+        }
+        is_due
+    }
+}
+
+impl Retention {
+    pub(crate) fn new(registry: Arc<Registry>, dir: Arc<Dir>) -> Self {
+        let now = registry.clock.ticks();
+        let next = now.plus(registry.config().dirs.log_initial_task_delay_ms);
+        Self {
+            registry,
+            dir,
+            checks: Mutex::new(Checks { next, earliest: now }),
+            files: Mutex::default(),
+            warned: Mutex::default(),
+        }
+    }
+
+    /// Starts the thread. After its end, the next start removes the files that are still there.
+    pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
+        let retention = Arc::clone(self);
+        let name = format!("log-retention-{}", self.dir.number);
+        self.dir.threads.retention.start(&name, move || while retention.alarm().sleep(retention.run()) {})
+    }
+
+    fn alarm(&self) -> &Alarm {
+        &self.dir.threads.retention.alarm
+    }
+
+    /// Deletes old segments now, and removes the files whose delay is over.
+    pub(crate) fn check_now(&self) {
+        self.delete_old_segments();
+        while self.remove_next_files() {}
+    }
+
+    /// Checks as soon as possible, because the disk is full or copies were verified.
+    pub(crate) fn make_room(&self) {
+        let mut checks = self.checks.lock();
+        checks.next = checks.next.min(checks.earliest);
+        drop(checks);
+        self.alarm().ring();
+    }
+
+    /// Does the work that is due. Returns the time until the next run.
+    fn run(&self) -> Duration {
+        let clock = &self.registry.clock;
+        if self.checks.lock().begin(clock.ticks()) {
+            let took = self.delete_old_segments();
+            let now = clock.ticks();
+            let interval_ms = self.registry.config().dirs.log_retention_check_interval_ms;
+            let earliest = now.plus(pause_ms_after(took));
+            let mut checks = self.checks.lock();
+            *checks = Checks { next: now.plus(interval_ms).min(checks.next).max(earliest), earliest };
+        }
+        self.remove_files();
+        let next_files = self.files.lock().next_time();
+        let next = next_files.into_iter().fold(self.checks.lock().next, Millis::min);
+        millis(next.since(clock.ticks()).max(1))
+    }
+
+    /// Deletes the old segments of all logs. Returns the duration of the check without the deletions.
+    fn delete_old_segments(&self) -> Duration {
+        let clock = &self.registry.clock;
+        let alarm = self.alarm();
+        let started = clock.monotonic();
+        let wall = clock.earliest();
+        let mut due = Vec::new();
+        let mut warned = self.warned.lock();
+        let before = std::mem::take(&mut *warned);
+        self.registry.each_in(&self.dir, |replica| {
+            match replica
+                .with_unless(DiskState::Stalls, |owned| replica.check_retention(owned, wall))
+                .flatten()
+            {
+                Some(Due::Delete(_) | Due::Offload(_)) => due.push(Arc::clone(replica)),
+                // While the clock is in doubt, the present looks like the future.
+                Some(Due::Future(segment)) if segment.newest <= clock.wall() => {}
+                Some(Due::Future(segment)) => {
+                    if before.get(&replica.id()) != Some(&segment.base) {
+                        replica.warn_of_future(&segment, wall);
+                    }
+                    warned.insert(replica.id(), segment.base);
+                }
+                None => {}
+            }
+        });
+        drop(warned);
+        let took = clock.monotonic().saturating_sub(started);
+        // All log starts move first, so that one sync serves all logs.
+        due.retain(|replica| !alarm.is_stopped() && replica.expire(wall).is_some());
+        for replica in due {
+            if alarm.is_stopped() {
+                break;
+            }
+            if let Some(head) = replica.detach_expired(&self.dir) {
+                let at = clock.ticks().plus(replica.settings.load().file_delete_delay_ms);
+                self.files.lock().add(at, head);
+            }
+        }
+        took
+    }
+
+    /// Removes the files whose delay is over, until the next check is due. Freeing space takes time.
+    fn remove_files(&self) {
+        while self.remove_next_files() && self.registry.clock.ticks() < self.checks.lock().next {}
+    }
+
+    /// Removes the files of one segment: on a full disk at once, otherwise when their delay is over. Returns
+    /// false if there are none.
+    fn remove_next_files(&self) -> bool {
+        let dir = &self.dir;
+        let mut files = self.files.lock();
+        let is_due = |at| at <= self.registry.clock.ticks() || !dir.space().accepts(false);
+        let next = files.segments.first_entry().filter(|first| is_due(first.key().0));
+        let Some(head) = next.map(|first| first.remove()) else { return false };
+        drop(files);
+        if !dir.is_offline() {
+            // A broker that stops does not wait, either.
+            let gently = || dir.space().accepts(false) && !self.alarm().is_stopped();
+            dir.fail_on_error(head.remove_files(&gently));
+        }
+        true
+    }
+}
+
+/// Returns the shortest pause after a check, in ms.
+fn pause_ms_after(check: Duration) -> i64 {
+    i64::try_from((check * PAUSE_FACTOR).min(MAX_PAUSE).as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,178 @@
+//! Periodic jobs for the partitions of one log dir, on one thread. A new job gets a timer and a method here.
+
+use std::{io, sync::Arc, time::Duration};
+
+use ottla_config::StateKind;
+use ottla_storage::in_parallel;
+use ottla_types::{Millis, millis};
+use parking_lot::Mutex;
+
+use super::retention::Retention;
+use crate::{
+    DiskState, ReplicaOptions,
+    disk_failures::{failover, full_disk, store_retry},
+    hosting::Hosting,
+    log_dirs::Dir,
+    parts::Parts,
+};
+
+/// Longest time between two runs, in ms. Jobs without a timer run this often.
+const TICK_MS: i64 = 1_000;
+
+/// Number of checks within `ottla.producer.id.expiration.min.ms`, while memory is short.
+const EARLY_CHECKS: i64 = 16;
+
+/// Time of a job that runs at intervals.
+struct Timer {
+    next: Millis,
+    interval_ms: i64,
+}
+
+impl Timer {
+    fn is_due(&mut self, now: Millis) -> bool {
+        let due = self.next <= now;
+        if due {
+            self.next = now.plus(self.interval_ms);
+        }
+        due
+    }
+}
+
+struct Timers {
+    checkpoint: Timer,
+    high_watermarks: Timer,
+    producers: Timer,
+    early_producers: Timer,
+}
+
+/// Runs the jobs.
+pub(crate) struct Upkeep {
+    parts: Parts,
+    dir: Arc<Dir>,
+    hosting: Arc<Mutex<Hosting>>,
+    timers: Mutex<Timers>,
+    pub(crate) retention: Arc<Retention>,
+}
+
+impl Upkeep {
+    pub(crate) fn new(
+        options: &ReplicaOptions,
+        parts: Parts,
+        dir: Arc<Dir>,
+        hosting: Arc<Mutex<Hosting>>,
+    ) -> Self {
+        let now = parts.registry.clock.ticks();
+        let timer = |interval_ms: i64| {
+            let interval_ms = interval_ms.max(1);
+            Timer { next: now.plus(interval_ms), interval_ms }
+        };
+        let timers = Timers {
+            checkpoint: timer(options.config.dirs.log_flush_offset_checkpoint_interval_ms.into()),
+            high_watermarks: timer(options.config.dirs.high_watermark_checkpoint_interval_ms),
+            producers: timer(options.config.producer_id_expiration_check_interval_ms.into()),
+            early_producers: timer(options.config.producer_id_expiration_min_ms / EARLY_CHECKS),
+        };
+        let retention = Arc::new(Retention::new(Arc::clone(&parts.registry), Arc::clone(&dir)));
+        Self { parts, dir, hosting, timers: Mutex::new(timers), retention }
+    }
+
+    /// Starts the thread.
+    pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
+        let upkeep = Arc::clone(self);
+        let worker = &self.dir.threads.upkeep;
+        let alarm = Arc::clone(&worker.alarm);
+        worker.start(&format!("log-upkeep-{}", self.dir.number), move || {
+            while alarm.sleep(upkeep.run(upkeep.parts.registry.clock.ticks())) {}
+        })
+    }
+
+    /// Runs the jobs that are due at `now` (monotonic). Returns the time until the next run.
+    pub(crate) fn run(&self, now: Millis) -> Duration {
+        let dir = &self.dir;
+        let agenda = &self.dir.agenda;
+        if dir.activity.state() == DiskState::Returns {
+            self.hosting.lock().resume(dir);
+        }
+        if dir.is_offline() || dir.hangs() {
+            return millis(TICK_MS);
+        }
+        in_parallel(agenda.take_due(now), dir.storage.max_threads(), |replica| replica.sync());
+        // This comes first, because the next step may let clients write again.
+        store_retry::retry(dir, &self.parts.registry);
+        self.check_disk_space();
+        if let Some(mut hosting) = self.hosting.try_lock() {
+            hosting.create_refused();
+        }
+        self.parts.in_sync.check_lag(dir, now);
+        self.parts.leaderless.warn_if_due(now);
+        let (checkpoint, high_watermarks, producers) = {
+            let mut timers = self.timers.lock();
+            if agenda.needs_checkpoint() {
+                timers.checkpoint.next = now;
+            }
+            let Timers { checkpoint, high_watermarks, producers, early_producers } = &mut *timers;
+            let is_short = dir.producer_memory.shared.is_short_for(StateKind::Producers);
+            let is_early = is_short && early_producers.is_due(now);
+            (checkpoint.is_due(now), high_watermarks.is_due(now), producers.is_due(now) || is_early)
+        };
+        if producers {
+            self.expire_producers();
+        }
+        if checkpoint {
+            self.checkpoint_logs();
+        }
+        if high_watermarks {
+            self.checkpoint_high_watermarks();
+        }
+        let next = agenda.next().map_or(TICK_MS, |next| next.since(now));
+        millis(next.clamp(1, TICK_MS))
+    }
+
+    fn expire_producers(&self) {
+        let registry = &self.parts.registry;
+        let after_ms = registry.config().producer_id_expiration_ms.into();
+        registry.each_in(&self.dir, |replica| {
+            replica.with(|owned| owned.expire_producers(after_ms, &self.dir.producer_memory));
+        });
+    }
+
+    /// Accepts no appends on a full disk, hands its leaderships over, and deletes old segments there.
+    fn check_disk_space(&self) {
+        let was_full = !self.dir.space().accepts(false);
+        let full = full_disk::check(&self.dir);
+        if was_full {
+            failover::follow_disk_space(&self.parts, &self.dir);
+        }
+        let Some(full) = full else { return };
+        self.retention.make_room();
+        if full.is_new {
+            full_disk::report(&self.dir, &full, &self.parts.registry, self.hosting.lock().unhosted());
+        }
+    }
+
+    /// Writes the files that a restart needs to skip valid parts of the logs.
+    pub(crate) fn checkpoint_logs(&self) {
+        let dir = &self.dir;
+        let registry = &self.parts.registry;
+        if dir.is_offline() {
+            return;
+        }
+        dir.agenda.begin_checkpoint();
+        let changed = dir.storage.dirty().into_iter().filter(|reader| !reader.is_future());
+        changed
+            .filter_map(|reader| registry.by_name(reader.partition()))
+            .for_each(|replica| replica.checkpoint_producers());
+        dir.fail_on_error(dir.storage.checkpoint());
+    }
+
+    /// Writes Kafka's checkpoint files. Each file costs a sync, so they are written only if a high watermark
+    /// has changed.
+    pub(crate) fn checkpoint_high_watermarks(&self) {
+        let dir = &self.dir;
+        let mut any = dir.storage.has_lowered_high_watermarks();
+        self.parts.registry.each_in(dir, |replica| any |= replica.store_high_watermark());
+        if any && !dir.is_offline() {
+            dir.fail_on_error(dir.storage.write_kafka_checkpoints());
+        }
+    }
+}

@@ -1,0 +1,516 @@
+//! One partition on this broker: its log, its role, and the published offsets. Kafka's class is `Partition`.
+//!
+//! This file defines [`Replica`] and the state behind its lock. Each operation has its own file, which adds
+//! methods to that type. Nothing here knows other replicas of this broker or starts a thread.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `append` | writes batches from producers, coordinators, the leader and mirrors |
+//! | `read`, `offset_query` | serve Fetch, ShareFetch and ListOffsets |
+//! | `delete_records`, `retention` | advance the log start offset, on request or as segments expire |
+//! | `events` | applies changes of leadership and ISR, truncates, and publishes the new offsets |
+//! | `locks` | explains and takes the two locks |
+//! | `wakeup`, `fetch_sessions` | notify waiting requests and fetch sessions of changes |
+//! | `producers` | maintains producer snapshots and the aborted transactions |
+//! | `remote` | connects the replica to tiered storage |
+//! | `loss` | persists whether the replica has lost records |
+//! | `topic_metrics` | counts the traffic of the topic |
+
+pub(crate) mod append;
+pub(crate) mod delete_records;
+mod events;
+pub(crate) mod fetch_sessions;
+mod locks;
+pub(crate) mod loss;
+pub(crate) mod offset_query;
+mod producers;
+pub(crate) mod read;
+pub(crate) mod remote;
+pub(crate) mod retention;
+mod topic_metrics;
+mod wakeup;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering},
+};
+
+use arc_swap::{ArcSwap, Guard};
+use ottla_config::{Holding, TopicConfig};
+use ottla_metrics::Traffic;
+use ottla_records::Batch;
+use ottla_replica_core::{Partition, RemoteReplica, Role, View, WaitingAcks};
+use ottla_storage::{Fault, Log, LogReader, ReadError};
+use ottla_storage_core::{EpochEnd, ProducerTable};
+use ottla_types::{
+    Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
+};
+use parking_lot::Mutex;
+
+pub(crate) use self::{locks::Locked, wakeup::Wakeup};
+use self::{remote::RemoteHandle, wakeup::Waiters};
+use crate::{
+    DiskState,
+    log_dirs::{Dir, deferred_work::SyncTarget, future_log::FutureLog},
+    purgatory::ticket::{Pending, Ticket},
+};
+
+/// DeleteRecords requests that wait until all replicas have deleted the records before an offset.
+type WaitingDeletions = Vec<(Offset, Arc<Pending>)>;
+
+/// State behind the replica's lock.
+pub(crate) struct Owned {
+    pub(crate) partition: Partition,
+    /// `None` once the replica was removed from this broker. Without the turn, also during an append.
+    pub(crate) log: Option<Log>,
+    /// Copy in another log dir that will replace the log (KIP-113).
+    pub(crate) future: Option<Arc<FutureLog>>,
+    /// `Some` while the log is compacted. A copy to another log dir begins afterwards, and ends the
+    /// compaction early by `true`.
+    pub(crate) cleaning: Option<Arc<AtomicBool>>,
+    pub(crate) acks: WaitingAcks<Arc<Pending>>,
+    pub(crate) deletions: WaitingDeletions,
+    /// Bytes appended above the high watermark.
+    pub(crate) uncommitted_bytes: usize,
+    /// Bytes appended since followers were last woken.
+    pub(crate) unannounced_bytes: usize,
+    /// Records appended since the last sync for `flush.messages` or `flush.ms`.
+    pub(crate) unsynced_records: i64,
+    /// True while the log must be synced before its end is acknowledged or reported.
+    pub(crate) owes_sync: bool,
+    /// True while a reassignment adds this replica, until the replica is in sync.
+    pub(crate) is_newcomer: bool,
+    /// True if the metadata lists this replica as in sync, or as eligible to lead.
+    pub(crate) is_eligible: bool,
+    /// Bytes appended since the last snapshot of the producers.
+    pub(crate) bytes_since_snapshot: usize,
+    /// The share of the producers in the node's memory.
+    pub(crate) producer_memory: Holding,
+    /// True if the log has said that the disk has no room for a refill.
+    pub(crate) lacks_room: bool,
+    /// True if the producers were read without some damaged batches. They are read again after the repair.
+    pub(crate) lacks_producers: bool,
+}
+
+impl Owned {
+    pub(crate) fn count_appended(&mut self, bytes: usize) {
+        self.uncommitted_bytes += bytes;
+        self.unannounced_bytes += bytes;
+        self.bytes_since_snapshot += bytes;
+    }
+
+    /// Fails all requests that wait for other replicas.
+    pub(crate) fn fail_waiting(&mut self, code: ErrorCode) {
+        let deletions = self.deletions.drain(..).map(|(_, deletion)| deletion);
+        self.acks.take_all().chain(deletions).for_each(|request| request.fail(code));
+    }
+}
+
+/// Reason for which a replica leaves the in-sync set, and must not lead.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Withdrawal {
+    Hang = 1,
+    Repair = 2,
+    Loss = 4,
+    Full = 8,
+}
+
+/// Location of a replica's log.
+pub(crate) struct Place {
+    pub(crate) dir: Arc<Dir>,
+    pub(crate) reader: Arc<LogReader>,
+}
+
+/// One partition on this broker.
+pub struct Replica {
+    pub(crate) name: TopicPartition,
+    pub(crate) topic_id: TopicId,
+    /// Counters of the topic on this broker.
+    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) remote: RemoteHandle,
+
+    /// Replaced when the log moves to another dir. Stored only under the lock.
+    place: ArcSwap<Place>,
+    pub(crate) settings: ArcSwap<TopicConfig>,
+    waiters: Waiters,
+    removed: AtomicBool,
+    /// The present reasons of [`Withdrawal`], as bits.
+    pub(crate) withdrawals: AtomicU8,
+    /// True if a damaged batch may be a marker that the producers lack. Reads with `read_committed` fail
+    /// meanwhile.
+    pub(crate) may_lack_aborts: AtomicBool,
+    /// The end of the last batch whose producer has not waited for the followers.
+    pub(crate) unconfirmed_end: AtomicI64,
+    /// True if the high watermark changed since Kafka's checkpoint files were written.
+    high_watermark_changed: AtomicBool,
+    /// True while the agenda holds a sync of this replica.
+    sync_planned: AtomicBool,
+    /// Orders the changes of the log. Taken before `owned`, see [`locks`].
+    turn: Mutex<()>,
+    owned: Mutex<Owned>,
+    view: Mutex<View>,
+}
+
+impl Replica {
+    pub(crate) fn new(
+        topic_id: TopicId,
+        traffic: Arc<Traffic>,
+        (dir, log): (Arc<Dir>, Log),
+        partition: Partition,
+        settings: Arc<TopicConfig>,
+        clock: Arc<dyn Clock>,
+        remote: RemoteHandle,
+    ) -> Arc<Self> {
+        let view = View::of(&partition);
+        let lacks_producers = !log.reader().damage().is_empty();
+        let may_lack_aborts = AtomicBool::new(lacks_producers && partition.producers().has_transactions());
+        let mut producer_memory = dir.producer_memory.holding();
+        producer_memory.set(partition.producers().memory());
+        Arc::new(Self {
+            name: log.partition().clone(),
+            topic_id,
+            traffic,
+            clock,
+            remote,
+            place: ArcSwap::from_pointee(Place { dir, reader: log.reader() }),
+            settings: ArcSwap::new(settings),
+            waiters: Waiters::default(),
+            removed: AtomicBool::new(false),
+            withdrawals: AtomicU8::new(0),
+            may_lack_aborts,
+            unconfirmed_end: AtomicI64::new(0),
+            high_watermark_changed: AtomicBool::new(false),
+            sync_planned: AtomicBool::new(false),
+            turn: Mutex::new(()),
+            owned: Mutex::new(Owned {
+                partition,
+                log: Some(log),
+                future: None,
+                cleaning: None,
+                acks: WaitingAcks::default(),
+                deletions: WaitingDeletions::default(),
+                uncommitted_bytes: 0,
+                unannounced_bytes: 0,
+                unsynced_records: 0,
+                owes_sync: false,
+                is_newcomer: false,
+                is_eligible: false,
+                bytes_since_snapshot: 0,
+                producer_memory,
+                lacks_room: false,
+                lacks_producers,
+            }),
+            view: Mutex::new(view),
+        })
+    }
+
+    /// Returns the state of the log's disk.
+    #[must_use]
+    pub fn disk_state(&self) -> DiskState {
+        self.place().dir.activity.state()
+    }
+
+    /// Handles an error of the log. A damaged segment is repaired. Otherwise the dir [fails](Dir::fail).
+    pub(crate) fn fail(&self, fault: &Fault) {
+        let place = self.place();
+        match fault.unreadable_segment() {
+            _ if place.reader.is_removed() => {}
+            Some(segment) => place.dir.suspect(self.id(), segment),
+            None => place.dir.fail(fault),
+        }
+    }
+
+    /// Asks for the repair of all known damage.
+    pub(crate) fn report_damage(&self) {
+        let place = self.place();
+        place.reader.damage().iter().for_each(|damage| place.dir.suspect(self.id(), damage.segment));
+    }
+
+    /// Runs an operation on the log's disk, and [handles](Self::fail) its error.
+    #[must_use]
+    pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, Fault>) -> Option<T> {
+        self.place().dir.activity.run(work).inspect_err(|fault| self.fail(fault)).ok()
+    }
+
+    /// Returns the current location of the log.
+    pub(crate) fn place(&self) -> Guard<Arc<Place>> {
+        self.place.load()
+    }
+
+    /// Changes the location of the log. The caller holds the lock.
+    pub(crate) fn set_place(&self, place: Place) {
+        self.place.store(Arc::new(place));
+    }
+
+    /// Waits for a move that is being completed, and returns the location of the log.
+    fn place_after_move(&self) -> Arc<Place> {
+        // A move holds the lock until the new place is stored.
+        self.with(|_| ());
+        self.place.load_full()
+    }
+
+    /// True if the log's dir has failed or hangs.
+    #[must_use]
+    pub fn is_offline(&self) -> bool {
+        let dir = &self.place().dir;
+        dir.is_offline() || dir.hangs()
+    }
+
+    /// True if this leader's disk hangs, and a producer gains nothing from an error. Its batch should wait.
+    #[must_use]
+    pub fn awaits_disk(&self) -> bool {
+        let dir = &self.place().dir;
+        let is_paused =
+            dir.hangs() && !dir.is_offline() && !dir.activity.fails_producers.load(Ordering::Acquire);
+        is_paused && self.view().is_leader
+    }
+
+    /// True if the replica has lost records that were on disk, and has not fetched them again yet.
+    #[must_use]
+    pub fn has_lost_records(&self) -> bool {
+        self.view().has_loss
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawals.load(Ordering::Acquire) != 0
+    }
+
+    pub(crate) fn is_withdrawn_for(&self, reason: Withdrawal) -> bool {
+        self.withdrawals.load(Ordering::Acquire) & reason as u8 != 0
+    }
+
+    /// Returns the dir that the controller must know for this replica.
+    pub(crate) fn reported_dir(&self) -> Option<uuid::Uuid> {
+        let is_withdrawn = self.is_withdrawn();
+        self.place().dir.id().map(|own| if is_withdrawn { ottla_metadata::directory::WITHDRAWN } else { own })
+    }
+
+    /// True if this broker still holds the replica and can read its log.
+    pub(crate) fn is_in_service(&self) -> bool {
+        !self.removed.load(Ordering::Acquire) && !self.is_offline()
+    }
+
+    /// Reads the log with `read`. If the log has moved to another dir, reads it there. If the disk fails, the
+    /// dir goes offline.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR`; `NOT_LEADER_OR_FOLLOWER` if the log was removed; `OFFSET_OUT_OF_RANGE`.
+    pub(crate) fn read_log<T>(
+        &self,
+        mut read: impl FnMut(&Arc<LogReader>) -> Result<T, ReadError>,
+    ) -> Result<T, ErrorCode> {
+        loop {
+            let place = self.place.load_full();
+            let fault = match place.dir.activity.scan(|| read(&place.reader)) {
+                Ok(value) => return Ok(value),
+                Err(ReadError::OutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+                Err(ReadError::Fault(fault)) => fault,
+            };
+            if !place.reader.is_removed() {
+                self.fail(&fault);
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+            // A move that fails at its end puts the log back to its old place.
+            if Arc::ptr_eq(&place, &self.place_after_move()) && place.reader.is_removed() {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+        }
+    }
+
+    /// Plans a sync of the log, unless one is planned already.
+    pub(crate) fn plan_sync(self: &Arc<Self>, at: Millis) {
+        if !self.sync_planned.swap(true, Ordering::AcqRel) {
+            self.place().dir.agenda.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
+        }
+    }
+
+    /// Asks the dir's sync threads to sync all records of the log.
+    pub fn sync_ticket(&self) -> Ticket {
+        let place = self.place();
+        let end = place.reader.log_end();
+        if place.reader.recovery_point() >= end {
+            return Ticket::DONE;
+        }
+        let pending = Pending::new(1);
+        place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
+        Ticket(Some(pending))
+    }
+
+    /// Stores the high watermark for Kafka's checkpoint files. False if it has not changed.
+    pub(crate) fn store_high_watermark(&self) -> bool {
+        let changed = self.high_watermark_changed.swap(false, Ordering::Relaxed);
+        if changed {
+            self.with(|owned| {
+                owned.log.as_ref().map(|log| log.set_high_watermark(owned.partition.high_watermark()))
+            });
+        }
+        changed
+    }
+
+    /// Returns topic name and partition number.
+    #[must_use]
+    pub fn name(&self) -> &TopicPartition {
+        &self.name
+    }
+
+    /// Returns topic id and partition number.
+    #[must_use]
+    pub fn id(&self) -> TopicPartitionId {
+        TopicPartitionId { topic: self.topic_id, partition: self.name.partition }
+    }
+
+    /// Returns the published offsets and the leader.
+    #[must_use]
+    pub fn view(&self) -> View {
+        *self.view.lock()
+    }
+
+    /// Returns the topic's rules for schemas, if it has any.
+    #[must_use]
+    pub fn schema_validation(&self) -> Option<Arc<ottla_config::SchemaValidation>> {
+        self.settings.load().schema_validation.clone()
+    }
+
+    /// Returns the topic's settings.
+    #[must_use]
+    pub fn settings(&self) -> Arc<TopicConfig> {
+        self.settings.load_full()
+    }
+
+    /// Returns the size of all segments in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.place().reader.size()
+    }
+
+    /// Returns the number of segments.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.place().reader.segment_count()
+    }
+
+    /// Returns whole batches, from the one that holds `from` to the current end of the log.
+    ///
+    /// Coordinators load their state from these batches. They read beyond the high watermark, because a new
+    /// leader does not know yet how much was acknowledged. Memory use is limited to the largest batch and the
+    /// reader's chunk.
+    pub fn batches(self: &Arc<Self>, from: Offset) -> impl Iterator<Item = Result<Batch, ReadError>> + use<> {
+        let end = self.view().log_end;
+        let replica = Arc::clone(self);
+        let mut place = self.place.load_full();
+        let mut next = from;
+        let mut batches = place.reader.batches_from(from);
+        std::iter::from_fn(move || {
+            loop {
+                match batches.next()? {
+                    Ok(batch) if batch.header.base_offset >= end => return None,
+                    Ok(batch) => {
+                        next = batch.header.next_offset();
+                        return Some(Ok(batch));
+                    }
+                    Err(error) => {
+                        let now = replica.place_after_move();
+                        if !place.reader.is_removed() || Arc::ptr_eq(&now, &place) {
+                            if let ReadError::Fault(fault) = &error
+                                && fault.unreadable_segment().is_some()
+                            {
+                                replica.fail(fault);
+                            }
+                            return Some(Err(error));
+                        }
+                        place = now;
+                        batches = place.reader.batches_from(next);
+                    }
+                }
+            }
+        })
+    }
+
+    /// Checks whether a follower may fetch from this leader. `names_epoch` is true if its request has a
+    /// leader epoch, which the caller has checked.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER` if another broker leads, or the follower has restarted since the request
+    /// (KIP-903). `UNKNOWN_LEADER_EPOCH` if this broker does not know yet that the follower has a replica.
+    pub fn check_follower(
+        &self,
+        broker: NodeId,
+        broker_epoch: i64,
+        names_epoch: bool,
+    ) -> Result<(), ErrorCode> {
+        // The follower's request has other partitions, which must not wait for this disk.
+        let check = |owned: &Owned| owned.partition.check_follower(broker, broker_epoch, names_epoch);
+        self.peek_unless(DiskState::Stalls, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+    }
+
+    /// Returns the in-sync followers. Consumers may read from them (KIP-392). Empty on a follower.
+    #[must_use]
+    pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
+        self.peek_unless(DiskState::Stalls, |owned| {
+            let isr = owned.partition.isr();
+            let remotes = owned.partition.remotes().iter();
+            remotes.filter(|remote| isr.contains(&remote.broker)).copied().collect()
+        })
+        .unwrap_or_default()
+    }
+
+    /// True if this follower is in sync and has all records, and no change of the in-sync set is pending.
+    /// Another fetch from the same offset would then change nothing.
+    #[must_use]
+    pub fn has_no_news(&self, broker: NodeId) -> bool {
+        self.peek(|owned| owned.partition.has_no_news(broker))
+    }
+
+    /// Returns the largest epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
+    #[must_use]
+    pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
+        self.peek(|owned| owned.partition.end_of_epoch(epoch))
+    }
+
+    /// Returns this leader's epoch, and calls `read` with the log's epochs and their first offsets.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER`, or `KAFKA_STORAGE_ERROR` while the disk hangs.
+    pub fn leader_epochs<T>(
+        &self,
+        read: fn(&[(LeaderEpoch, Offset)]) -> T,
+    ) -> Result<(LeaderEpoch, T), ErrorCode> {
+        let found = self.peek_unless(DiskState::Hangs, |owned| match owned.partition.role() {
+            Role::Leader(epoch) => Ok((epoch, read(owned.partition.epochs().entries()))),
+            Role::Follower { .. } => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        });
+        found.unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+    }
+
+    /// Returns the state of the idempotent producers (DescribeProducers).
+    #[must_use]
+    pub fn producers(&self) -> ProducerTable {
+        self.with(|owned| owned.partition.producers().clone())
+    }
+}
+
+impl SyncTarget for Replica {
+    fn sync(&self) {
+        // Cleared first, so that a concurrent append plans the next sync.
+        self.sync_planned.store(false, Ordering::Release);
+        let place = self.place();
+        if place.dir.check(place.reader.sync_up_to(place.reader.log_end())).is_some() {
+            // Appends and other syncs may have run meanwhile. So only the log knows how many records remain.
+            self.with(|owned| {
+                let reader = &self.place().reader;
+                owned.unsynced_records =
+                    owned.unsynced_records.min(reader.log_end() - reader.recovery_point());
+            });
+        }
+    }
+}
+
+impl std::fmt::Debug for Replica {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Replica")
+            .field("name", &self.name)
+            .field("view", &self.view())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,585 @@
+//! Appends of clients and coordinators: validate, lock the partition, decide, write once, publish.
+//!
+//! The child modules are the other writers of a log: `transactions` writes commit and abort markers,
+//! `follower` the batches fetched from the leader, and `mirror` those copied from another cluster.
+//! `empty_batch` fills a gap at the end of a log, so that followers can reach its end offset.
+
+mod empty_batch;
+pub(crate) mod follower;
+pub(crate) mod mirror;
+pub(crate) mod transactions;
+
+use std::sync::{Arc, atomic::Ordering};
+
+use bytes::Bytes;
+use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig, mirror::TopicMirror};
+use ottla_net::blocking::Computations;
+use ottla_records::{
+    BatchHeader, ProduceRules, Validated, compression,
+    validate::{self, Inspector, Refusal, TargetCompression, check_inspected},
+};
+use ottla_replica_core::{Admitted, AppendRefusal, Effects};
+use ottla_storage::{Log, Pin};
+use ottla_storage_core::{BatchInfo, Origin, TransactionEnd};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use tracing::debug;
+
+use super::{Locked, Owned, Withdrawal};
+use crate::{DiskState, Replica, Ticket, log_dirs::Dir, purgatory::ticket::Pending};
+
+/// Maximum decompressed size of a batch in bytes. Larger batches are refused.
+const MAX_UNCOMPRESSED: u64 = 1 << 30;
+
+/// Compression ratio above which the validation of a batch leaves the worker thread.
+const USUAL_RATIO: u64 = 16;
+
+/// Expected size in bytes above which compressing a batch again may take long.
+const LONG_COMPRESSION: u64 = 64 << 10;
+
+/// Validations that have left the workers.
+static LONG_CHECKS: Computations = Computations::new();
+
+/// Options of an append.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendOptions<'a> {
+    /// -1 waits for all in-sync replicas, 1 only for this broker, 0 for none.
+    pub acks: i16,
+    /// The kind of client.
+    pub origin: Origin,
+    /// Version of the Produce request. Coordinators use the newest.
+    pub version: i16,
+    /// The request's buffer, if the records are a slice of it.
+    pub frame: Option<&'a FrameRef>,
+    /// If set, the append is refused in any other leader epoch.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
+impl AppendOptions<'_> {
+    /// Returns the options of a coordinator's batch, with acks=all. `leader_epoch` is the epoch in which the
+    /// coordinator loaded the partition.
+    #[must_use]
+    pub const fn coordinator(origin: Origin, leader_epoch: Option<LeaderEpoch>) -> AppendOptions<'static> {
+        AppendOptions { acks: -1, origin, version: 13, frame: None, leader_epoch }
+    }
+}
+
+/// A buffer that contains the records of one request.
+///
+/// The tail cache keeps the whole buffer in memory while it caches any record of the buffer. So the cache
+/// counts the buffer's size once per log dir. Create one `FrameRef` per request, for all its partitions.
+#[derive(Debug)]
+pub struct FrameRef {
+    bytes: usize,
+    /// One pin per log dir that caches records of the buffer, by the dir's number.
+    pins: Mutex<SmallVec<[(usize, Pin); 1]>>,
+}
+
+impl FrameRef {
+    /// Returns a handle for a request's buffer of `bytes` bytes. Pass it to each append of records from this
+    /// buffer.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        Self { bytes, pins: Mutex::default() }
+    }
+
+    pub(crate) fn pin(&self, dir: &Dir) -> Pin {
+        let mut pins = self.pins.lock();
+        if let Some((_, pin)) = pins.iter().find(|(number, _)| *number == dir.number) {
+            return pin.clone();
+        }
+        let pin = dir.storage.pin(self.bytes);
+        pins.push((dir.number, pin.clone()));
+        pin
+    }
+}
+
+/// Result of an append, or of a duplicate that the log already has.
+#[derive(Debug)]
+pub struct Appended {
+    /// Offset of the batch's first record.
+    pub base_offset: Offset,
+    /// Offset of the batch's last record.
+    pub last_offset: Offset,
+    /// `log_append_time_ms` of the response: -1 for CreateTime. For a duplicate, the batch's largest
+    /// timestamp, as in Kafka.
+    pub log_append_time: i64,
+    /// First offset of the log.
+    pub log_start: Offset,
+    /// Tells when the append may be acknowledged.
+    pub ticket: Ticket,
+}
+
+/// Reason why a batch was not appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProduceRefusal {
+    /// Kafka's error code.
+    pub code: ErrorCode,
+    /// Description of an invalid batch.
+    pub message: Option<String>,
+    /// Invalid records (KIP-467): index in the batch, and message.
+    pub record_errors: Vec<(i32, Option<String>)>,
+    /// First offset of the log; -1 if the batch was refused before the log was read.
+    pub log_start: Offset,
+    /// This leader's epoch, if it has appended nothing from the producer
+    /// ([`ottla_replica_core::Partition::epoch_if_no_appends`]).
+    pub epoch_if_no_appends: Option<LeaderEpoch>,
+    /// True if the cause is the limit of the memory for the state of clients.
+    pub lacks_memory: bool,
+}
+
+impl ProduceRefusal {
+    /// Returns a refusal with an error code only.
+    #[must_use]
+    pub fn code(code: ErrorCode) -> Self {
+        Self {
+            code,
+            message: None,
+            record_errors: Vec::new(),
+            log_start: -1,
+            epoch_if_no_appends: None,
+            lacks_memory: false,
+        }
+    }
+
+    /// Returns the refusal of a producer for which there is no memory. Kafka has no error for that. Java and
+    /// librdkafka retry this one, and know that the batch is not in the log.
+    #[must_use]
+    pub fn no_memory() -> Self {
+        let message = Some("The broker has no memory for more producer ids".to_owned());
+        Self { message, lacks_memory: true, ..Self::code(ErrorCode::NOT_ENOUGH_REPLICAS) }
+    }
+
+    fn of_batch(refusal: Refusal, log_start: Offset) -> Self {
+        // Kafka reports the log start only with errors of single records.
+        let whole = matches!(
+            refusal.code,
+            ErrorCode::CORRUPT_MESSAGE | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE
+        );
+        Self {
+            code: refusal.code,
+            // As in Kafka, clients get a message only with the errors of single records.
+            message: (!refusal.record_errors.is_empty()).then_some(refusal.message),
+            record_errors: refusal.record_errors,
+            log_start: if whole { -1 } else { log_start },
+            epoch_if_no_appends: None,
+            lacks_memory: false,
+        }
+    }
+}
+
+impl Owned {
+    /// Decides about a batch by the partition's rules, and by the memory for the producers of `client`.
+    fn admit(
+        &self,
+        batch: &BatchInfo,
+        options: &AppendOptions<'_>,
+        settings: &TopicConfig,
+        client: Option<&Creator<'_>>,
+        now: Millis,
+    ) -> Result<Admitted, ProduceRefusal> {
+        let has_room = || client.is_none_or(|client| self.has_room_for(batch.producer_id, client, now));
+        match self.partition.admit(batch, options.origin, options.acks == -1) {
+            Ok(admitted) if has_room() => Ok(admitted),
+            Ok(_) => Err(ProduceRefusal::no_memory()),
+            Err(refusal @ AppendRefusal::Mirrored) => Err(ProduceRefusal {
+                message: settings.mirror.as_ref().map(TopicMirror::refusal),
+                ..ProduceRefusal::code(refusal.code())
+            }),
+            Err(refusal) => Err(ProduceRefusal {
+                log_start: self.partition.log_start(),
+                epoch_if_no_appends: self.partition.epoch_if_no_appends(batch.producer_id),
+                ..ProduceRefusal::code(refusal.code())
+            }),
+        }
+    }
+}
+
+impl Replica {
+    /// Appends one batch and writes it to the log file. See `ReplicaManager::append`.
+    pub(crate) fn append(
+        self: &Arc<Self>,
+        records: &Bytes,
+        options: &AppendOptions<'_>,
+        client: Option<&Creator<'_>>,
+        inspector: Option<&mut (dyn Inspector + '_)>,
+    ) -> Result<Appended, ProduceRefusal> {
+        self.append_if_at(records, options, client, None, inspector)
+    }
+
+    /// Appends this broker's own batch with acks=all, if the log ends at `offset`. Waits for the disk.
+    ///
+    /// # Errors
+    /// `OFFSET_OUT_OF_RANGE` if the log ends elsewhere; `NOT_LEADER_OR_FOLLOWER` in another `epoch`; the
+    /// errors of any append.
+    pub fn append_at(
+        self: &Arc<Self>,
+        batch: &Bytes,
+        epoch: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<Ticket, ErrorCode> {
+        let options = AppendOptions::coordinator(Origin::Client, Some(epoch));
+        self.append_if_at(batch, &options, None, Some(offset), None)
+            .map(|it| it.ticket)
+            .map_err(|refusal| refusal.code)
+    }
+
+    fn append_if_at(
+        self: &Arc<Self>,
+        records: &Bytes,
+        options: &AppendOptions<'_>,
+        client: Option<&Creator<'_>>,
+        log_end: Option<Offset>,
+        inspector: Option<&mut (dyn Inspector + '_)>,
+    ) -> Result<Appended, ProduceRefusal> {
+        let settings = self.settings.load();
+        let wall = self.clock.wall();
+        let (validated, unless_stored) = self.inspect(records, &settings, options, wall, inspector)?;
+        let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
+        let mut facts = BatchInfo::from(validated.header());
+        if self.is_offline() {
+            return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
+        }
+        // Tiered storage must note a copy, before it can free the disk.
+        let is_needed = !options.origin.is_client() || self.is_catalog();
+        if !self.place().dir.space().accepts(is_needed) {
+            return Err(disk_full(&self.place().dir));
+        }
+        let now = self.clock.ticks();
+        let bytes = validated.batch.bytes.len();
+        let written = self.in_turn_unless(DiskState::Hangs, |owned| {
+            if options.leader_epoch.is_some_and(|epoch| owned.partition.leads() != Some(epoch)) {
+                return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            }
+            if log_end.is_some_and(|end| end != owned.partition.log_end()) {
+                return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
+            let admitted = owned.admit(&facts, options, &settings, client, now);
+            if let Some(refusal) = unless_stored
+                && !may_be_stored(&admitted)
+            {
+                return Err(refusal);
+            }
+            let (log_append_time, wakeup, new_records) = match admitted? {
+                Admitted::Append { base_offset, leader_epoch } => {
+                    facts.base_offset = base_offset;
+                    facts.last_offset += base_offset - validated.header().base_offset;
+                    let write =
+                        |log: &mut Log| self.write(log, &validated, (base_offset, leader_epoch), options);
+                    Self::beside_readers(owned, write)
+                        .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
+                    if self.syncs_at_once() {
+                        // Readers must not see the record before this sync. A failure is reported below.
+                        owned.owes_sync = true;
+                        let _ = self.sync_if_due(owned, &settings, 0, now);
+                    }
+                    owned.count_appended(bytes);
+                    let mut effects = Effects::default();
+                    owned.partition.appended((now, wall), &facts, options.origin, end, &mut effects);
+                    (
+                        validated.log_append_time,
+                        self.publish(owned, &effects),
+                        facts.last_offset - base_offset + 1,
+                    )
+                }
+                // The producer may have the only readable copy, so it must keep the batch.
+                Admitted::Duplicate { last_offset, .. } if self.is_damaged_at(last_offset) => {
+                    return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
+                }
+                Admitted::Duplicate { base_offset, last_offset, timestamp } => {
+                    facts = BatchInfo { base_offset, last_offset, ..facts };
+                    (timestamp.0, Default::default(), 0)
+                }
+            };
+            // A duplicate may be the retry of a batch whose sync has failed.
+            let synced = self.sync_if_due(owned, &settings, new_records, now);
+            let end = facts.last_offset + 1;
+            if options.acks != -1 {
+                self.unconfirmed_end.store(owned.partition.log_end(), Ordering::Relaxed);
+            }
+            let appended = Appended {
+                base_offset: facts.base_offset,
+                last_offset: facts.last_offset,
+                log_append_time,
+                log_start: owned.partition.log_start(),
+                ticket: match options.acks {
+                    _ if synced.is_none() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
+                    // The producer repeats this duplicate, until all in-sync replicas have synced it.
+                    -1 if self.place().dir.acks_all_fsync == AcksAllFsync::Always
+                        && owned.partition.is_unconfirmed(end) =>
+                    {
+                        Ticket::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+                    }
+                    -1 => self.ticket(owned, end),
+                    // Another broker may have begun to lead during the write.
+                    _ if self.is_withdrawn_for(Withdrawal::Hang) => {
+                        Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR)
+                    }
+                    _ => Ticket::DONE,
+                },
+            };
+            Ok((appended, wakeup))
+        });
+        let (appended, wakeup) =
+            written.unwrap_or(Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)))?;
+        self.wake(wakeup);
+        self.place().dir.agenda.appended(bytes);
+        Ok(appended)
+    }
+
+    fn is_damaged_at(&self, offset: Offset) -> bool {
+        self.place().reader.damage().iter().any(|damage| damage.offsets.contains(&offset))
+    }
+
+    /// Returns a ticket for all records in the log of a partition that this broker leads in `epoch`. Once the
+    /// ticket is ready, the next leader has these records, too. Until then, a change of the leader can lose
+    /// the last of them.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
+    pub fn durable_to_end(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
+        let ticket = |owned: &mut Owned| {
+            if owned.partition.leads() != Some(epoch) {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            let end = owned.partition.log_end();
+            Ok(self.ticket(owned, end))
+        };
+        self.with_unless(DiskState::Hangs, ticket).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+    }
+
+    /// Calls [`ottla_replica_core::Partition::commits_alone`]. False if the disk hangs.
+    pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
+        self.with_unless(DiskState::Hangs, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
+    }
+
+    /// Returns a ticket that is ready when the readable records before `end` are as safe as with acks=all.
+    /// Consumers can read a record before that, if this broker must sync it.
+    pub fn durable_before(&self, end: Offset) -> Ticket {
+        if self.place().reader.recovery_point() >= end {
+            return Ticket::DONE;
+        }
+        let ticket = |owned: &mut Owned| self.ticket(owned, end.min(owned.partition.high_watermark()));
+        self.with_unless(DiskState::Hangs, ticket)
+            .unwrap_or_else(|| Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR))
+    }
+
+    /// Returns a ticket for the acks=all acknowledgement of all records before `end`.
+    fn ticket(&self, owned: &mut Owned, end: Offset) -> Ticket {
+        let replicated = owned.partition.high_watermark() >= end;
+        let place = self.place();
+        let sync = match place.dir.acks_all_fsync {
+            AcksAllFsync::Alone => replicated && owned.partition.is_alone(),
+            AcksAllFsync::Always => true,
+            AcksAllFsync::Never => false,
+        };
+        let sync = sync && place.reader.recovery_point() < end;
+        let steps = u8::from(!replicated) + u8::from(sync);
+        if steps == 0 {
+            return Ticket::DONE;
+        }
+        let pending = Pending::new(steps);
+        if replicated {
+            pending.set_replicated();
+        } else {
+            owned.acks.add(end, Arc::clone(&pending));
+        }
+        if sync {
+            place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
+        }
+        Ticket(Some(pending))
+    }
+
+    /// True for a partition of `__remote_log_metadata`.
+    fn is_catalog(&self) -> bool {
+        &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC
+    }
+
+    /// True if each replica syncs records at once, whatever `ottla.acks.all.fsync` says. Brokers delete
+    /// segments because of the catalog's records. The id of a lost schema would later name another one.
+    pub(crate) fn syncs_at_once(&self) -> bool {
+        self.is_catalog() || &*self.name.topic == SchemaRegistryConfig::TOPIC
+    }
+
+    /// Syncs the log as `flush.messages` and `flush.ms` require: the number of unsynced records, and their
+    /// age. Returns `None` if the sync fails. The sync then stays due.
+    #[must_use]
+    pub(crate) fn sync_if_due(
+        self: &Arc<Self>,
+        owned: &mut Locked<'_>,
+        settings: &TopicConfig,
+        records: i64,
+        now: Millis,
+    ) -> Option<()> {
+        owned.unsynced_records += records;
+        if owned.owes_sync || owned.unsynced_records >= settings.flush_messages {
+            let synced = Self::beside_readers(owned, |log| self.place().dir.activity.sync(|| log.flush()));
+            synced.transpose().inspect_err(|fault| self.fail(fault)).ok()?;
+            owned.owes_sync = false;
+            owned.unsynced_records = 0;
+        } else if records > 0 && settings.flush_ms != i64::MAX {
+            self.plan_sync(now.plus(settings.flush_ms));
+        }
+        Some(())
+    }
+
+    fn write(
+        &self,
+        log: &mut Log,
+        validated: &Validated,
+        (base_offset, leader_epoch): (Offset, LeaderEpoch),
+        options: &AppendOptions<'_>,
+    ) -> Result<(), ProduceRefusal> {
+        let stamped = [validated.stamp(base_offset, leader_epoch)];
+        let place = self.place();
+        let written = place.dir.activity.run(|| match options.frame {
+            Some(frame) if !validated.recompressed => log.append_pinned(&stamped, &frame.pin(&place.dir)),
+            _ => log.append(&stamped),
+        });
+        written.map(drop).map_err(|fault| {
+            place.dir.fail(&fault);
+            if fault.is_disk_full() {
+                disk_full(&place.dir)
+            } else {
+                ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)
+            }
+        })
+    }
+
+    /// Validates a batch. If only the inspector refuses an idempotent batch, returns both.
+    ///
+    /// The log may have that batch from a time with other schemas or rules. Its retry is a duplicate then.
+    fn inspect(
+        &self,
+        records: &Bytes,
+        settings: &TopicConfig,
+        options: &AppendOptions<'_>,
+        wall: Millis,
+        inspector: Option<&mut (dyn Inspector + '_)>,
+    ) -> Result<(Validated, Option<ProduceRefusal>), ProduceRefusal> {
+        let is_inspected = inspector.is_some();
+        let refusal = match self.validate(records, settings, options, wall, inspector) {
+            Ok(validated) => return Ok((validated, None)),
+            Err(refusal) => refusal,
+        };
+        debug!("{}: refused a batch: {}", self.name, refusal.message);
+        self.count_invalid(&refusal);
+        let refusal = ProduceRefusal::of_batch(refusal, self.view().log_start);
+        if is_inspected
+            && refusal.code != ErrorCode::OPERATION_NOT_ATTEMPTED
+            && BatchHeader::parse(records).is_ok_and(|header| header.has_producer_id())
+            && let Ok(validated) = self.validate(records, settings, options, wall, None)
+        {
+            return Ok((validated, Some(refusal)));
+        }
+        Err(refusal)
+    }
+
+    /// Validates a batch, whose timestamps may also follow the machine's clock. After a suspend, that clock
+    /// is right before other nodes confirm it, and clients do not retry `INVALID_TIMESTAMP`.
+    fn validate(
+        &self,
+        records: &Bytes,
+        settings: &TopicConfig,
+        options: &AppendOptions<'_>,
+        wall: Millis,
+        mut inspector: Option<&mut (dyn Inspector + '_)>,
+    ) -> Result<Validated, Refusal> {
+        check(records, self.rules(settings, options, wall), inspector.as_deref_mut()).or_else(|refusal| {
+            let step_ms = self.clock.uncorrected().since(wall);
+            if refusal.code != ErrorCode::INVALID_TIMESTAMP || step_ms <= 0 {
+                return Err(refusal);
+            }
+            let mut rules = self.rules(settings, options, wall);
+            rules.timestamp_after_max_ms = rules.timestamp_after_max_ms.saturating_add(step_ms);
+            check(records, rules, inspector)
+        })
+    }
+
+    fn rules<'a>(
+        &'a self,
+        settings: &TopicConfig,
+        options: &AppendOptions<'_>,
+        now: Millis,
+    ) -> ProduceRules<'a> {
+        ProduceRules {
+            origin: match options.origin {
+                Origin::Client | Origin::ClientFromZero => validate::Origin::Client,
+                Origin::Coordinator | Origin::Marker { .. } | Origin::Replication => {
+                    validate::Origin::Coordinator
+                }
+            },
+            max_message_bytes: settings.max_message_bytes,
+            segment_bytes: settings.segment_bytes as usize,
+            compacted: settings.cleanup_compact,
+            timestamp_type: settings.message_timestamp_type,
+            timestamp_before_max_ms: settings.message_timestamp_before_max_ms,
+            timestamp_after_max_ms: settings.message_timestamp_after_max_ms,
+            compression: settings.compression,
+            max_record_bytes: settings.max_decompressed_message_bytes,
+            max_uncompressed_bytes: MAX_UNCOMPRESSED,
+            max_held_bytes: match options.origin.is_client() {
+                true => settings.max_message_bytes.max(compression::memory_limit() / 2),
+                false => usize::MAX,
+            },
+            ..ProduceRules::new(&self.name, options.version, now)
+        }
+    }
+}
+
+/// True if the log has the batch, or if only a retry can tell.
+fn may_be_stored(admitted: &Result<Admitted, ProduceRefusal>) -> bool {
+    match admitted {
+        Ok(admitted) => matches!(admitted, Admitted::Duplicate { .. }),
+        Err(refusal) => {
+            matches!(refusal.code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_ENOUGH_REPLICAS)
+        }
+    }
+}
+
+fn disk_full(dir: &Dir) -> ProduceRefusal {
+    let message = Some(format!("The disk of log dir {} is full", dir.path().display()));
+    ProduceRefusal { message, ..ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR) }
+}
+
+/// True if the topic needs another codec than the batch has.
+fn recompresses(records: &[u8], rules: &ProduceRules<'_>) -> bool {
+    let TargetCompression::Codec(target, _) = rules.compression else { return false };
+    BatchHeader::parse(records).and_then(|header| header.compression()).is_ok_and(|source| source != target)
+}
+
+/// Validates a batch. If the batch decompresses to more than usual, or the inspector needs time, validates it
+/// in [`LONG_CHECKS`], so that other tasks can run.
+fn check(
+    records: &Bytes,
+    rules: ProduceRules<'_>,
+    mut inspector: Option<&mut (dyn Inspector + '_)>,
+) -> Result<Validated, Refusal> {
+    let has_long_inspection = inspector.as_ref().is_some_and(|inspector| {
+        BatchHeader::parse(records).is_ok_and(|header| inspector.expects_long_work(&header))
+    });
+    let mut pass = |rules: &ProduceRules<'_>, may_take_long| {
+        if let Some(inspector) = &mut inspector {
+            inspector.begin(may_take_long);
+        }
+        check_inspected(records, rules, inspector.as_deref_mut())
+    };
+    if rules.origin == validate::Origin::Coordinator {
+        // A coordinator holds its lock, so it must not wait for the batches of clients.
+        return pass(&rules, true);
+    }
+    let expected = (records.len() as u64).saturating_mul(USUAL_RATIO).saturating_add(4096);
+    if has_long_inspection
+        || expected >= rules.max_uncompressed_bytes
+        || (expected > LONG_COMPRESSION && recompresses(records, &rules))
+    {
+        return LONG_CHECKS.run(|| pass(&rules, true));
+    }
+    match pass(&ProduceRules { max_uncompressed_bytes: expected, ..rules }, false) {
+        Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
+            LONG_CHECKS.run(|| pass(&rules, true))
+        }
+        checked => checked,
+    }
+}

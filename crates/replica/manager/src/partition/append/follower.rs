@@ -1,0 +1,339 @@
+//! Applies a leader's responses to the log: appends whole batches unchanged, truncates the log, or clears it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_metrics::Flow;
+use ottla_records::{BatchError, Stamped, batches_lenient};
+use ottla_replica_core::{Effects, Event, fetcher::Position};
+use ottla_storage::{Fault, Log};
+use ottla_storage_core::{BatchInfo, TransactionEnd};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
+use smallvec::SmallVec;
+
+use crate::{
+    FrameRef, Replica,
+    partition::{Locked, Owned},
+};
+
+/// Unsynced bytes from which a new replica syncs in the background. That keeps its last sync short, for which
+/// the fetcher's other partitions wait.
+const NEWCOMER_SYNC_BYTES: u64 = 16 << 20;
+
+/// A leader in one epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LeaderRef {
+    pub(crate) node: NodeId,
+    pub(crate) epoch: LeaderEpoch,
+}
+
+/// Records from a leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FromLeader<'a> {
+    pub(crate) leader: LeaderRef,
+    /// The offset that was fetched: the end of the follower's log at that time.
+    pub(crate) offset: Offset,
+    /// Batches, a slice of the frame. The last one may be cut off.
+    pub(crate) records: &'a Bytes,
+    /// High watermark of the leader.
+    pub(crate) high_watermark: Offset,
+    /// Log start of the leader.
+    pub(crate) log_start: Offset,
+    /// The frame that contains the records.
+    pub(crate) frame: &'a FrameRef,
+}
+
+/// Reason why a response was not applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FollowError {
+    /// The replica follows another leader now, or its log end has changed since the request.
+    #[error("the answer is out of date")]
+    OutOfDate,
+    /// The records are invalid.
+    #[error("{0}")]
+    Refused(#[from] Refusal),
+    /// The log dir failed.
+    #[error("the log dir is offline")]
+    Offline,
+    /// The log dir accepts no records for now.
+    #[error("the disk is full")]
+    DiskFull,
+    /// The records are in the log, but the sync that `flush.messages` requires has failed.
+    #[error("the records are not synced")]
+    Unsynced,
+    /// The write failed but may succeed later. A part of the records may be in the log.
+    #[error("{0}")]
+    Fault(#[from] Fault),
+}
+
+/// An error in the records of a leader.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    /// A batch is damaged.
+    #[error("a batch at byte {at} of the answer is damaged: {error}")]
+    Batch {
+        /// Position of the batch.
+        at: usize,
+        /// The damage.
+        error: BatchError,
+    },
+    /// The offsets do not increase.
+    #[error(
+        "a batch with the offsets {base} to {last} starts before offset {expected}, the next one expected"
+    )]
+    Offsets {
+        /// First offset of the batch.
+        base: Offset,
+        /// Last offset of the batch.
+        last: Offset,
+        /// Lowest valid first offset.
+        expected: Offset,
+    },
+}
+
+type Batches = SmallVec<[(Stamped, BatchInfo, Option<TransactionEnd>); 4]>;
+
+/// Reads the batches from a leader of `epoch`. Stops at a batch of a later epoch, because this broker does
+/// not know the leader of that epoch yet.
+fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
+    let mut parsed = Batches::new();
+    let mut expected = 0;
+    let mut at = 0;
+    for batch in batches_lenient(records.clone()) {
+        let batch = batch.map_err(|error| Refusal::Batch { at, error })?;
+        batch.verify_crc().map_err(|error| Refusal::Batch { at, error })?;
+        batch.compression().map_err(|error| Refusal::Batch { at, error })?;
+        at += batch.bytes.len();
+        let header = &batch.header;
+        let base = header.base_offset;
+        let last = header.last_offset();
+        if base < expected || header.last_offset_delta < 0 || last == Offset::MAX {
+            return Err(Refusal::Offsets { base, last, expected });
+        }
+        if header.partition_leader_epoch > epoch {
+            break;
+        }
+        expected = last + 1;
+        let end = if header.is_control() { TransactionEnd::of(&batch) } else { None };
+        parsed.push((batch.stamped(), BatchInfo::from(header), end));
+    }
+    Ok(parsed)
+}
+
+/// Returns the time from which the producer of a batch counts as idle. A batch that is not committed yet has
+/// just come from its client, which may retry it here after an election, however old its timestamp is.
+fn append_time(batch: &BatchInfo, sent: &FromLeader<'_>, is_mirrored: bool, wall: Millis) -> Millis {
+    if is_mirrored || batch.last_offset < sent.high_watermark { batch.first_appended(wall) } else { wall }
+}
+
+fn follows(owned: &Owned, leader: LeaderRef) -> bool {
+    owned.log.is_some() && owned.partition.follows() == Some((leader.node, leader.epoch))
+}
+
+impl Replica {
+    /// Returns the start and end of the log.
+    pub(crate) fn position(&self) -> Position {
+        self.with(|owned| owned.partition.position())
+    }
+
+    /// Appends a leader's batches unchanged, in one write. Takes over the leader's high watermark and log
+    /// start. Returns the new position.
+    ///
+    /// Accepts batches that are larger than `segment.bytes`, because the setting may have been larger when
+    /// the leader appended them. Kafka's follower would stop replicating the partition.
+    pub(crate) fn append_as_follower(
+        self: &Arc<Self>,
+        sent: &FromLeader<'_>,
+    ) -> Result<Position, FollowError> {
+        let parsed = parse(sent.records, sent.leader.epoch)?;
+        if self.is_offline() {
+            return Err(FollowError::Offline);
+        }
+        let now = self.clock.ticks();
+        let wall = self.clock.wall();
+        let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.is_copy());
+        let (result, wakeup, bytes) = self.in_turn(|owned| {
+            if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
+                // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
+                self.sync_if_due(owned, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
+                return Err(FollowError::OutOfDate);
+            }
+            let mut effects = Effects::default();
+            owned.partition.on(now, Event::LeaderAnswered { log_start: sent.log_start }, &mut effects);
+            if effects.start_over_at.is_some() {
+                self.perform(owned, &mut effects);
+                if owned.partition.log_end() != sent.offset || !owned.partition.matches_leader() {
+                    let error = if owned.lacks_room { FollowError::DiskFull } else { FollowError::OutOfDate };
+                    return Ok((Err(error), self.publish(owned, &effects), 0));
+                }
+            }
+            let written = self.write_batches(owned, &parsed, sent, &mut effects);
+            // After an error, the log may still have the first batches.
+            let end = owned.log.as_ref().map_or(0, Log::log_end);
+            let mut bytes = 0;
+            let before = owned.partition.log_end();
+            for (stamped, facts, transaction_end) in &parsed {
+                if facts.base_offset >= before && facts.last_offset < end {
+                    bytes += stamped.size_in_bytes();
+                    let epoch = stamped.header.partition_leader_epoch;
+                    let appended = append_time(facts, sent, is_mirrored, wall);
+                    owned.partition.replicated(appended, facts, epoch, *transaction_end, &mut effects);
+                }
+            }
+            owned.count_appended(bytes);
+            if written.is_ok() {
+                let high_watermark = sent.high_watermark;
+                let log_start = sent.log_start;
+                owned.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
+                // The possible effects are another log start, and the end of a loss.
+                self.perform(owned, &mut effects);
+            }
+            let wakeup = self.publish(owned, &effects);
+            let records = owned.partition.log_end() - before;
+            if bytes > 0 && self.sync_fetched(owned, sent, records, now).is_none() {
+                return Ok((Err(FollowError::Unsynced), wakeup, bytes));
+            }
+            Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
+        })?;
+        self.wake(wakeup);
+        self.place().dir.agenda.appended(bytes);
+        self.traffic.add(Flow::ReplicationBytesIn, bytes);
+        match result? {
+            // The disk has refused the new log start. Without a retry, the replica could not get in sync.
+            it if it.log_start < sent.log_start && sent.log_start == it.log_end => Err(FollowError::DiskFull),
+            position => Ok(position),
+        }
+    }
+
+    /// Syncs fetched records if the next Fetch must not report them otherwise. `None` if the sync fails.
+    fn sync_fetched(
+        self: &Arc<Self>,
+        owned: &mut Locked<'_>,
+        sent: &FromLeader<'_>,
+        records: i64,
+        now: Millis,
+    ) -> Option<()> {
+        // That Fetch can complete a reassignment, and Kafka's controllers wait for no other sync.
+        let may_join = owned.is_newcomer && owned.partition.log_end() >= sent.high_watermark;
+        owned.owes_sync |= may_join || self.syncs_at_once();
+        if owned.is_newcomer && !may_join && self.place().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
+            drop(self.sync_ticket());
+        }
+        self.sync_if_due(owned, &self.settings.load(), records, now)
+    }
+
+    /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
+    /// `MovedToRemote`).
+    ///
+    /// `is_replaced` is asked under the partition's lock. It tells whether another fetcher has taken over,
+    /// whose acknowledged records a late truncation would remove.
+    pub(crate) fn correct(
+        &self,
+        leader: LeaderRef,
+        event: Event,
+        is_replaced: &dyn Fn() -> bool,
+    ) -> Result<Position, FollowError> {
+        if self.is_offline() {
+            return Err(FollowError::Offline);
+        }
+        let (position, wakeup) = self.with(|owned| {
+            if !follows(owned, leader) || is_replaced() {
+                return Err(FollowError::OutOfDate);
+            }
+            let mut effects = Effects::default();
+            owned.partition.on(self.clock.ticks(), event, &mut effects);
+            self.perform(owned, &mut effects);
+            let position =
+                if owned.lacks_room { Err(FollowError::DiskFull) } else { Ok(owned.partition.position()) };
+            Ok((position, self.publish(owned, &effects)))
+        })?;
+        self.wake(wakeup);
+        if self.is_offline() { Err(FollowError::Offline) } else { position }
+    }
+
+    fn write_batches(
+        &self,
+        owned: &mut Locked<'_>,
+        parsed: &Batches,
+        sent: &FromLeader<'_>,
+        effects: &mut Effects,
+    ) -> Result<(), FollowError> {
+        let Some((first, ..)) = parsed.first() else { return Ok(()) };
+        let base = first.header.base_offset;
+        let last = first.header.last_offset();
+        let end = owned.partition.log_end();
+        if base < end {
+            if !owned.partition.may_start_over(last, sent.log_start) {
+                return Err(Refusal::Offsets { base, last, expected: end }.into());
+            }
+            effects.start_over_at = Some(base);
+            self.perform(owned, effects);
+            if owned.partition.log_end() != base {
+                // The log could not be cleared, probably because file descriptors ran out. The fetcher
+                // retries.
+                return Err(FollowError::OutOfDate);
+            }
+        }
+        if !self.place().dir.space().accepts(true) {
+            return Err(FollowError::DiskFull);
+        }
+        let stamped: SmallVec<[Stamped; 4]> = parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
+        let dir = &self.place().dir;
+        let write = |log: &mut Log| dir.activity.run(|| log.append_pinned(&stamped, &sent.frame.pin(dir)));
+        Self::beside_readers(owned, write).ok_or(FollowError::OutOfDate)?.map(drop).map_err(|fault| {
+            dir.fail(&fault);
+            match fault {
+                _ if dir.is_offline() => FollowError::Offline,
+                fault if fault.is_disk_full() => FollowError::DiskFull,
+                fault => FollowError::Fault(fault),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{Batch, BatchBuilder};
+
+    use super::*;
+
+    fn batch(base: Offset, epoch: LeaderEpoch, records: usize) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(0);
+        for _ in 0..records {
+            builder.append(1, None, Some(b"value"), &[]);
+        }
+        let built: Bytes = builder.build();
+        Batch::parse(&built, 0).expect("built").stamp(base, epoch).to_bytes().to_vec()
+    }
+
+    fn bases(records: Vec<u8>, epoch: LeaderEpoch) -> Result<Vec<Offset>, Refusal> {
+        parse(&records.into(), epoch)
+            .map(|parsed| parsed.iter().map(|(_, facts, _)| facts.base_offset).collect())
+    }
+
+    #[test]
+    fn keeps_offsets_of_the_leaders_batches() {
+        assert_eq!(bases(Vec::new(), 0), Ok(vec![]));
+        assert_eq!(bases([batch(5, 1, 2), batch(9, 2, 1)].concat(), 2), Ok(vec![5, 9]), "gaps are kept");
+        let torn = [batch(5, 1, 2), batch(7, 1, 1)[..70].to_vec()].concat();
+        assert_eq!(bases(torn, 1), Ok(vec![5]), "a batch that is cut off is fetched again");
+        assert_eq!(bases([batch(5, 1, 2), batch(7, 3, 1)].concat(), 2), Ok(vec![5]), "of a later leader");
+    }
+
+    #[test]
+    fn refuses_invalid_batches() {
+        let mut damaged = batch(5, 1, 2);
+        *damaged.last_mut().expect("not empty") ^= 1;
+        assert!(matches!(bases(damaged, 1), Err(Refusal::Batch { at: 0, error: BatchError::Crc { .. } })));
+        let back = [batch(5, 1, 2), batch(6, 1, 1)].concat();
+        assert_eq!(bases(back, 1), Err(Refusal::Offsets { base: 6, last: 6, expected: 7 }));
+        assert!(matches!(bases(batch(-1, 1, 1), 1), Err(Refusal::Offsets { .. })));
+        assert!(matches!(bases(batch(i64::MAX - 1, 1, 3), 1), Err(Refusal::Offsets { .. })));
+        let mut old = batch(5, 1, 1);
+        old[16] = 1;
+        assert!(matches!(bases(old, 1), Err(Refusal::Batch { error: BatchError::Magic(1), .. })));
+        let mut shrunk = batch(5, 1, 1);
+        shrunk[11] = 7;
+        assert!(matches!(bases(shrunk, 1), Err(Refusal::Batch { error: BatchError::Length(_), .. })));
+    }
+}

@@ -1,0 +1,85 @@
+//! DeleteRecords: deletes the records before an offset, on all replicas (KIP-107).
+
+use std::sync::Arc;
+
+use ottla_replica_core::Effects;
+use ottla_types::{ErrorCode, Offset};
+
+use super::{Owned, Wakeup};
+use crate::{Replica, Ticket, purgatory::ticket::Pending};
+
+/// Deletes records. See `ReplicaManager::delete_records`.
+pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
+    let mut results: Vec<_> =
+        deletions.iter().map(|(replica, before)| replica.delete_records(*before)).collect();
+    // All log starts move first, so that one sync serves all partitions of a log dir.
+    for ((replica, _), result) in deletions.iter().zip(&mut results) {
+        if result.is_ok() && !replica.sync_log_start() {
+            *result = Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+    }
+    results
+}
+
+impl Replica {
+    /// Moves the log start to `before`, without a sync.
+    fn delete_records(&self, before: Offset) -> Result<Ticket, ErrorCode> {
+        if self.is_offline() {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        let (ticket, wakeup) = self.with(|owned| {
+            let to = owned.partition.start_after_deletion(before);
+            let settings = self.settings.load();
+            let only_compacts = settings.cleanup_compact && !settings.cleanup_delete;
+            let is_refused = only_compacts || owned.partition.check_writable().is_err();
+            if is_refused && to != Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) {
+                return Err(ErrorCode::POLICY_VIOLATION);
+            }
+            let to = to?;
+            let wakeup = self.advance_log_start(owned, to);
+            if owned.partition.log_start() < to {
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+            if owned.partition.low_watermark() >= to {
+                return Ok((Ticket::DONE, wakeup));
+            }
+            let pending = Pending::new(1);
+            // Drops the entries of requests that timed out. Only this list still refers to them.
+            owned.deletions.retain(|(_, waiting)| Arc::strong_count(waiting) > 1);
+            owned.deletions.push((to, Arc::clone(&pending)));
+            Ok((Ticket(Some(pending)), wakeup))
+        })?;
+        self.wake(wakeup);
+        Ok(ticket)
+    }
+
+    /// Syncs the new log starts of the replica's log dir to disk. False if the disk fails.
+    pub(crate) fn sync_log_start(&self) -> bool {
+        self.on_disk(|| self.place().dir.storage.sync_store()).is_some()
+    }
+
+    /// Returns the lowest log start of all replicas that a deletion waits for; -1 on a follower.
+    #[must_use]
+    pub fn low_watermark(&self) -> Offset {
+        self.with(|owned| if self.view().is_leader { owned.partition.low_watermark() } else { -1 })
+    }
+
+    /// Moves the log start to `to`, unless it is there already. The caller passes the result to
+    /// [`wake`](Self::wake), after it has released the lock.
+    pub(crate) fn advance_log_start(&self, owned: &mut Owned, to: Offset) -> Wakeup {
+        let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
+        self.perform(owned, &mut effects);
+        self.publish(owned, &effects)
+    }
+
+    /// Completes the deletions that all replicas have performed.
+    pub(crate) fn complete_deletions(&self, owned: &mut Owned) {
+        if owned.deletions.is_empty() {
+            return;
+        }
+        let low_watermark = owned.partition.low_watermark();
+        for (_, done) in owned.deletions.extract_if(.., |(to, _)| *to <= low_watermark) {
+            done.step();
+        }
+    }
+}

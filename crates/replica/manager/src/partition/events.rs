@@ -1,0 +1,283 @@
+//! Passes events to the partition's rules, carries out their effects, and publishes the result.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use ottla_config::AcksAllFsync;
+use ottla_net::blocking;
+use ottla_replica_core::{Effects, Event, FollowerFetch, Partition, ReplicaLog, Role, View};
+use ottla_storage::Log;
+use ottla_storage_core::{ProducerTable, RemoteHead};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
+
+use super::{Owned, Replica, wakeup::Wakeup};
+use crate::{log_dirs::future_log::FutureLog, producer_state};
+
+impl Replica {
+    /// Applies an event. True if the leader proposes another in-sync set.
+    pub(crate) fn on(&self, event: Event) -> bool {
+        let (wakeup, proposes) = self.with(|owned| self.apply(owned, event));
+        self.wake(wakeup);
+        proposes
+    }
+
+    /// Notes a follower's fetch if this broker still leads in `epoch`. In another epoch, the fetch may be out
+    /// of date. True if the leader proposes another in-sync set.
+    ///
+    /// The fetch needs no turn, because it changes neither the log nor the decision to admit a batch. During
+    /// an append, it counts as the earlier event.
+    pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
+        let mut owned = blocking::lock(&self.owned);
+        if owned.partition.leads() != Some(epoch) {
+            return false;
+        }
+        let (wakeup, proposes) = self.apply(&mut owned, Event::FollowerFetched(fetch));
+        drop(owned);
+        self.wake(wakeup);
+        proposes
+    }
+
+    /// Returns the requests to wake after the lock, and whether the leader proposes another in-sync set.
+    fn apply(&self, owned: &mut Owned, event: Event) -> (Wakeup, bool) {
+        let mut effects = Effects::default();
+        if matches!(event, Event::Lead(_)) && owned.partition.loss().is_some() {
+            // Records may be committed only once the end of the loss is stored.
+            owned.partition.await_store();
+        }
+        owned.partition.on(self.clock.ticks(), event, &mut effects);
+        self.perform(owned, &mut effects);
+        let wakeup = self.publish(owned, &effects);
+        self.complete_deletions(owned);
+        (wakeup, effects.propose_isr.is_some())
+    }
+
+    /// Checks for followers that lag. True if the leader proposes another in-sync set.
+    pub(crate) fn on_deadline(&self, now: Millis) -> bool {
+        let mut effects = Effects::default();
+        let wakeup = self.with(|owned| {
+            if owned.partition.deadline().is_some_and(|at| at <= now) {
+                owned.partition.on_deadline(now, &mut effects);
+            }
+            self.publish(owned, &effects)
+        });
+        self.wake(wakeup);
+        effects.propose_isr.is_some()
+    }
+
+    /// Takes the replica out of service and returns its log. Waiting acknowledgements fail with `why`. Long
+    /// polls look for the replica again, and requests that still use it find no leader.
+    pub(crate) fn retire(&self, why: ErrorCode) -> Option<Log> {
+        self.removed.store(true, Ordering::Release);
+        let leader_epoch = self.view().leader_epoch;
+        let _ = self.with(|owned| {
+            owned.fail_waiting(why);
+            self.apply(owned, Event::Follow { leader: NO_LEADER, leader_epoch })
+        });
+        // Consumers may wait for this replica even if it does not lead.
+        self.wake_all();
+        self.with(|owned| owned.log.take())
+    }
+
+    /// Takes the replica out of service for a clean shutdown. Returns its log and future log, unless they are
+    /// offline.
+    pub(crate) fn end(&self) -> impl Iterator<Item = Log> + use<> {
+        let offline = self.is_offline();
+        let high_watermark = self.view().high_watermark;
+        let future = self.with(|owned| {
+            owned.snapshot_producers();
+            owned.future.take()
+        });
+        let mut log = self.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        if offline {
+            log = None;
+        }
+        if let Some(log) = &log {
+            log.set_high_watermark(high_watermark);
+        }
+        log.into_iter()
+            .chain(future.filter(|future| !future.dir.is_offline()).and_then(|future| future.take()))
+    }
+
+    /// Changes the log as `effects` requires, and reports the changes to the partition's rules.
+    pub(crate) fn perform(&self, owned: &mut Owned, effects: &mut Effects) {
+        let Some(log) = &mut owned.log else { return };
+        let future = owned.future.as_deref();
+        let mut log = DiskLog {
+            replica: self,
+            log,
+            future,
+            lacks_producers: &mut owned.lacks_producers,
+            lacks_room: &mut owned.lacks_room,
+            is_stored: true,
+        };
+        owned.partition.perform(&mut log, effects);
+        if !log.is_stored {
+            owned.partition.await_store();
+            self.place().dir.unstored.note(false);
+        }
+    }
+
+    /// Publishes a new view and completes acknowledgements. The caller passes the result to
+    /// [`wake`](Self::wake), after it has released the lock.
+    pub(crate) fn publish(&self, owned: &mut Owned, effects: &Effects) -> Wakeup {
+        if !effects.moved {
+            return Wakeup::default();
+        }
+        owned.count_producers(&self.place().dir.producer_memory);
+        let mut view = View::of(&owned.partition);
+        let before = {
+            let mut published = self.view.lock();
+            view.downloads = published.downloads;
+            std::mem::replace(&mut *published, view)
+        };
+        if view.high_watermark != before.high_watermark {
+            self.high_watermark_changed.store(true, Ordering::Relaxed);
+        }
+        if effects.resigned {
+            owned.fail_waiting(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        self.acknowledge(owned);
+        let wakeup = Wakeup::between(&before, &view, owned.unannounced_bytes, owned.uncommitted_bytes);
+        if view.log_end > before.log_end {
+            owned.unannounced_bytes = 0;
+        }
+        if view.high_watermark >= view.log_end {
+            owned.uncommitted_bytes = 0;
+        }
+        wakeup
+    }
+
+    fn acknowledge(&self, owned: &mut Owned) {
+        while let Some((end, pending)) = owned.acks.take_replicated(&owned.partition) {
+            pending.set_replicated();
+            let place = self.place();
+            if owned.partition.is_alone() && place.dir.acks_all_fsync == AcksAllFsync::Alone {
+                // The followers have left since the append, or may leave. So this broker must sync the
+                // records.
+                place.dir.syncer.sync(Arc::clone(&place.reader), end, pending);
+            } else {
+                pending.step();
+            }
+        }
+    }
+}
+
+/// The log of a locked replica, with its copy in another log dir.
+struct DiskLog<'a> {
+    replica: &'a Replica,
+    log: &'a mut Log,
+    future: Option<&'a FutureLog>,
+    lacks_producers: &'a mut bool,
+    lacks_room: &'a mut bool,
+    /// False if the store has refused a loss.
+    is_stored: bool,
+}
+
+impl ReplicaLog for DiskLog<'_> {
+    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+        let name = &self.replica.name;
+        let dir = &self.replica.place().dir;
+        match dir.activity.run_long(|| self.log.set_aside()) {
+            Ok(stray) => {
+                if let Some(path) = stray {
+                    tracing::info!("{name} keeps its old log in {} until it is refilled", path.display());
+                    dir.old_log_added();
+                }
+                *self.lacks_room = false;
+                return Some(());
+            }
+            Err(fault) if !fault.is_disk_full() => self.replica.fail(&fault),
+            Err(_) if std::mem::replace(self.lacks_room, true) => {}
+            Err(fault) => tracing::error!(
+                "{name} cannot be refilled beside its old log: {fault}. Free disk space. If the other replicas are \
+                 healthy, you can also stop the broker and remove {}",
+                self.log.reader().path().display()
+            ),
+        }
+        None
+    }
+
+    fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()> {
+        let name = &self.replica.name;
+        let done = self.replica.place().dir.activity.run_long(|| self.log.restamp(from, epoch));
+        let remedy = "Remove the cause, restart the broker, and repeat the election";
+        done.inspect_err(|error| {
+            tracing::error!("{name} cannot lead with its salvaged log: {error}. {remedy}")
+        })
+        .ok()
+    }
+
+    fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable> {
+        let name = &self.replica.name;
+        let before = partition.log_end();
+        let high_watermark = partition.high_watermark();
+        if partition.gap().is_some() && end < before {
+            // Only a mirror cuts a salvaged log, and its source may have deleted these records.
+            let dir = &self.replica.place().dir;
+            let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
+            let path = kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
+            tracing::warn!(
+                "{name} ends at its gap at offset {end}. {} keeps the later records",
+                path.display()
+            );
+        } else if end < before {
+            // The histories may differ only in an epoch without records.
+            tracing::info!("{name}: truncated from {before} to {end}: the leader's history differs");
+        }
+        if end < high_watermark {
+            tracing::warn!("{name}: truncated below the high watermark {high_watermark}");
+        }
+        let truncated = self.replica.on_disk(|| self.log.truncate_to(end));
+        self.future.iter().for_each(|future| future.truncate_to(end));
+        truncated?;
+        let known = partition.producers();
+        let is_same = end >= before || (known.is_blank() && !*self.lacks_producers);
+        Some(if is_same { known.clone() } else { self.replica.replay(self.log, self.lacks_producers) })
+    }
+
+    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
+        tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
+        self.future.iter().for_each(|future| future.truncate_to(0));
+        // A crash must not leave an empty log without its loss.
+        self.replica.on_disk(|| self.log.set_loss(self.log.loss().or(partition.loss())))?;
+        self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
+    }
+
+    fn start_from(&mut self, _: &Partition, head: &RemoteHead) -> Option<()> {
+        let at = head.local_start;
+        tracing::info!(
+            "{}: continues at offset {at}, after the records in remote storage",
+            self.replica.name
+        );
+        self.future.iter().for_each(|future| future.truncate_to(0));
+        self.replica.on_disk(|| self.log.start_from(head))
+    }
+
+    fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
+        self.log.assign_epoch(epoch, start);
+    }
+
+    fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()> {
+        let producers = producer_state::snapshot_before(partition, to);
+        // Later snapshots replace the deleted records of this topic. A power cut must not keep the new log
+        // start and lose these snapshots.
+        if &*self.replica.name.topic == SHARE_STATE_TOPIC {
+            self.replica.on_disk(|| self.log.flush())?;
+        }
+        self.replica.on_disk(|| self.log.advance_log_start(to, &producers))
+    }
+
+    fn store_loss(&mut self, partition: &Partition) {
+        self.is_stored &= self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
+        self.replica.place().dir.loss_changed(self.replica.id());
+        let name = &self.replica.name;
+        match (partition.loss(), partition.role()) {
+            (Some(_), _) => {}
+            (None, Role::Leader(_)) => tracing::warn!(
+                "{name} leads without its lost records. Its log starts at offset {}, and ends at offset {}",
+                partition.log_start(),
+                partition.log_end()
+            ),
+            (None, Role::Follower { .. }) => tracing::info!("{name} has fetched its lost records"),
+        }
+    }
+}

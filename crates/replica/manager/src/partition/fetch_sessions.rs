@@ -1,0 +1,203 @@
+//! Lists the changed replicas of each fetch session, so that a Fetch reads only those (docs/adr/0055).
+//!
+//! A session may hold thousands of partitions, and few of them change between two requests. A request asks
+//! each replica that it reads to report to the session's [`Changes`]. The replica does so after it has
+//! published a new view. Once it has reported new records and no request waits any more, it forgets the
+//! session. So an append costs nothing for sessions that have not read the previous one.
+//!
+//! Some changes do not show in a view: in-sync sets, brokers, failed dirs. Such a change increases
+//! [`ReplicaManager::generation`]. Each session then reads all its partitions once.
+//!
+//! [`ReplicaManager::generation`]: crate::ReplicaManager::generation
+
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicU64, AtomicUsize, Ordering, fence},
+};
+
+use parking_lot::Mutex;
+
+use crate::{LongPoll, Replica, purgatory::long_poll::Waiting};
+
+/// The partitions of one session that changed since its last read. The session gives each partition a slot,
+/// and must [`close`](Self::close) this value at its end.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// True if appends count. For consumers, only changes of the visible records do.
+    for_follower: bool,
+    state: Mutex<State>,
+    /// Counts the changes that end a wait.
+    appends: AtomicU64,
+    waiting: Waiting,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    slots: Vec<Slot>,
+    /// Numbers of the slots with `is_changed`.
+    changed: Vec<usize>,
+    /// Counts the reads. Replicas ignore an earlier read, because its slots may have other partitions by now.
+    round: u64,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    /// The replica whose [`Watchers`] have this slot.
+    reporter: Weak<Replica>,
+    is_changed: bool,
+}
+
+impl State {
+    fn slot(&mut self, number: usize) -> &mut Slot {
+        if number >= self.slots.len() {
+            self.slots.resize_with(number + 1, Slot::default);
+        }
+        &mut self.slots[number]
+    }
+}
+
+/// The moment of one call of [`Changes::take`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    appends: u64,
+    round: u64,
+}
+
+impl Changes {
+    /// Creates the list for the session of a follower, or of a consumer.
+    #[must_use]
+    pub fn new(for_follower: bool) -> Arc<Self> {
+        Arc::new(Self { for_follower, ..Self::default() })
+    }
+
+    /// True if the list was created for a follower.
+    #[must_use]
+    pub fn is_for_follower(&self) -> bool {
+        self.for_follower
+    }
+
+    /// Returns the number of changed slots.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.state.lock().changed.len()
+    }
+
+    /// Returns the slots that changed since the last call. Their replicas may have stopped reporting. Call
+    /// [`Replica::report_to`] for each, and then read it.
+    #[must_use]
+    pub fn take(&self) -> (Vec<usize>, Mark) {
+        let appends = self.appends.load(Ordering::Acquire);
+        let mut state = self.state.lock();
+        let changed = std::mem::take(&mut state.changed);
+        changed.iter().for_each(|slot| state.slots[*slot].is_changed = false);
+        state.round += 1;
+        (changed, Mark { appends, round: state.round })
+    }
+
+    /// Counts later appends to any of the replicas for `poll`. False if there was an append since `mark`.
+    /// Then the caller must check the replicas again instead of waiting.
+    #[must_use]
+    pub fn watch(&self, poll: &LongPoll, mark: Mark) -> bool {
+        self.waiting.register(poll.waiter());
+        fence(Ordering::SeqCst);
+        self.appends.load(Ordering::Acquire) == mark.appends
+    }
+
+    /// Marks a slot as changed, without ending a wait.
+    pub fn add(&self, slot: usize) {
+        let mut state = self.state.lock();
+        if !std::mem::replace(&mut state.slot(slot).is_changed, true) {
+            state.changed.push(slot);
+        }
+    }
+
+    /// Counts new records. True if a request still waits for more.
+    fn wake(&self, bytes: usize) -> bool {
+        self.appends.fetch_add(1, Ordering::AcqRel);
+        self.waiting.notify(bytes)
+    }
+
+    /// Ends the reports for a slot, so that another partition can use it.
+    pub fn forget(&self, slot: usize) {
+        let reporter = {
+            let mut state = self.state.lock();
+            state.round += 1;
+            std::mem::take(&mut state.slot(slot).reporter)
+        };
+        if let Some(replica) = reporter.upgrade() {
+            replica.sessions(self.for_follower).remove(self, slot);
+        }
+    }
+
+    /// Ends all reports and waits.
+    pub fn close(&self) {
+        let slots = {
+            let mut state = self.state.lock();
+            state.round += 1;
+            state.slots.len()
+        };
+        (0..slots).for_each(|slot| self.forget(slot));
+        self.wake(usize::MAX);
+    }
+}
+
+/// The sessions that a replica reports to, each with the replica's slot.
+#[derive(Debug, Default)]
+pub(crate) struct Watchers {
+    /// Taken before the lock of a [`Changes`].
+    list: Mutex<Vec<(Arc<Changes>, usize)>>,
+    /// Length of the list, readable without the lock.
+    count: AtomicUsize,
+}
+
+impl Watchers {
+    /// Reports a change to all sessions. `bytes` is the size of the new records that they can read; `None`
+    /// for changes that no poll waits for. The caller has published the new view before.
+    pub(crate) fn changed(&self, replica: &Replica, bytes: Option<usize>) {
+        // Pairs with the fence in `add`: either this thread sees the session, or the session sees the view.
+        fence(Ordering::SeqCst);
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let mut list = self.list.lock();
+        list.retain(|(changes, slot)| {
+            changes.add(*slot);
+            // After `wake`, no request of the session begins to wait before it has read this replica again.
+            let stays = bytes.is_none_or(|bytes| changes.wake(bytes));
+            if !stays {
+                let mut state = changes.state.lock();
+                let reporter = &mut state.slot(*slot).reporter;
+                if std::ptr::eq(reporter.as_ptr(), replica) {
+                    *reporter = Weak::new();
+                }
+            }
+            stays
+        });
+        self.count.store(list.len(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn add(&self, replica: &Arc<Replica>, changes: &Arc<Changes>, slot: usize, mark: Mark) {
+        let mut list = self.list.lock();
+        let mut state = changes.state.lock();
+        if state.round == mark.round && !std::ptr::eq(state.slot(slot).reporter.as_ptr(), &**replica) {
+            state.slot(slot).reporter = Arc::downgrade(replica);
+            if list.len() == list.capacity() {
+                // Most replicas have one or two sessions, and `push` would make room for four.
+                let more = list.len() / 2 + 1;
+                list.reserve_exact(more);
+            }
+            list.push((Arc::clone(changes), slot));
+            self.count.store(list.len(), Ordering::Relaxed);
+        }
+        fence(Ordering::SeqCst);
+    }
+
+    fn remove(&self, changes: &Changes, slot: usize) {
+        let mut list = self.list.lock();
+        list.retain(|(held, number)| *number != slot || !std::ptr::eq(&**held, changes));
+        if list.is_empty() {
+            list.shrink_to_fit();
+        }
+        self.count.store(list.len(), Ordering::Relaxed);
+    }
+}

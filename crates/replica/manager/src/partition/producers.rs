@@ -1,0 +1,156 @@
+//! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits
+//! snapshots.
+
+mod memory;
+
+use std::{
+    ops::Range,
+    sync::{Arc, atomic::Ordering},
+};
+
+use ottla_replica_core::Effects;
+use ottla_storage::{Fault, Log};
+use ottla_storage_core::{AbortedTransaction, ProducerTable};
+use ottla_types::Offset;
+
+use super::{Owned, Place};
+use crate::{
+    Replica,
+    producer_state::{self, ABORTED_STEP},
+};
+
+/// Number of aborted transactions that stay in memory. Older ones are stored once there are as many of them.
+const KEPT_ABORTED: usize = 512;
+
+/// Size in bytes up to which each checkpoint gets a new snapshot.
+const CHEAP_SNAPSHOT: usize = 4 << 10;
+
+/// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these
+/// bytes.
+const GROWTH: usize = 20;
+
+/// Aborted transactions that are only in memory.
+struct Newest {
+    place: Arc<Place>,
+    /// The store has those whose markers are before this offset.
+    end: Offset,
+    newest: Vec<AbortedTransaction>,
+}
+
+impl Owned {
+    /// Writes the producers' state into the log, for the next checkpoint.
+    pub(crate) fn snapshot_producers(&mut self) {
+        if let Some(log) = &mut self.log
+            && !self.lacks_producers
+        {
+            log.set_producer_snapshot(self.partition.log_end(), producer_state::snapshot_of(&self.partition));
+            self.bytes_since_snapshot = 0;
+        }
+    }
+
+    /// Stores the next older aborted transactions. Returns true if there are more.
+    fn store_aborted(&mut self) -> Result<bool, Fault> {
+        let (Some(log), Some(producers)) = (&mut self.log, self.partition.producers_mut()) else {
+            return Ok(false);
+        };
+        let all = producers.all_aborted();
+        let end = log.reader().aborted_end();
+        if all.len() < 2 * KEPT_ABORTED || self.lacks_producers {
+            return Ok(false);
+        }
+        let older = &all[..all.len() - KEPT_ABORTED];
+        let next = &older[older.partition_point(|stored| stored.last_offset < end)..];
+        if next.is_empty() {
+            producers.release_aborted(end);
+            return Ok(false);
+        }
+        log.store_aborted(&next[..next.len().min(ABORTED_STEP)]).map(|()| true)
+    }
+}
+
+impl Replica {
+    /// Reads the producers from the log. Sets `is_incomplete`, and asks for a repair, if batches cannot be
+    /// read.
+    pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
+        let dir = &self.place().dir;
+        let (producers, error) = dir.activity.run_long(|| producer_state::replay(log, &dir.producer_memory));
+        *is_incomplete = error.is_some();
+        self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
+        if let Some(fault) = error {
+            dir.fail(&fault);
+            dir.suspect(self.id(), fault.unreadable_segment().unwrap_or(Offset::MAX));
+        }
+        producers
+    }
+
+    /// Reads the producers again if they lack batches. Returns true if they are complete.
+    pub(crate) fn complete_producers(&self) -> bool {
+        let (is_complete, wakeup) = self.with(|owned| {
+            let log = if owned.lacks_producers { owned.log.as_ref() } else { None };
+            let Some(log) = log else {
+                return (true, Default::default());
+            };
+            let producers = self.replay(log, &mut owned.lacks_producers);
+            owned.partition.set_producers(producers);
+            (!owned.lacks_producers, self.publish(owned, &Effects { moved: true, ..Effects::default() }))
+        });
+        self.wake(wakeup);
+        is_complete
+    }
+
+    /// Moves older aborted transactions from memory to the store.
+    pub(crate) fn store_aborted(&self) {
+        loop {
+            match self.with(Owned::store_aborted) {
+                Ok(true) => {}
+                Err(fault) if !fault.is_disk_full() => return self.fail(&fault),
+                Ok(false) | Err(_) => return,
+            }
+        }
+    }
+
+    /// Prepares the producers for a checkpoint.
+    pub(crate) fn checkpoint_producers(&self) {
+        self.store_aborted();
+        self.with(|owned| {
+            let size = owned.partition.producers().snapshot_size();
+            let has_none = owned.log.as_ref().is_some_and(|log| log.producer_snapshot().is_none());
+            if size <= CHEAP_SNAPSHOT || has_none || owned.bytes_since_snapshot >= GROWTH * size {
+                owned.snapshot_producers();
+            }
+        });
+    }
+
+    /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the
+    /// store fails, or if the log has left its dir meanwhile.
+    pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
+        let newest = self.peek(|owned| self.newest_aborted(owned, &offsets));
+        self.with_stored_aborted(offsets, newest)
+    }
+
+    /// Same as [`aborted`](Self::aborted), for the holder of the lock.
+    pub(crate) fn aborted_in(
+        &self,
+        owned: &Owned,
+        offsets: Range<Offset>,
+    ) -> Option<Vec<AbortedTransaction>> {
+        let newest = self.newest_aborted(owned, &offsets);
+        self.with_stored_aborted(offsets, newest)
+    }
+
+    fn newest_aborted(&self, owned: &Owned, offsets: &Range<Offset>) -> Newest {
+        let place = Arc::clone(&self.place());
+        let end = place.reader.aborted_end();
+        let newest = owned.partition.producers().aborted(offsets.start.max(end), offsets.end).collect();
+        Newest { place, end, newest }
+    }
+
+    fn with_stored_aborted(&self, offsets: Range<Offset>, newest: Newest) -> Option<Vec<AbortedTransaction>> {
+        let Newest { place, end, newest } = newest;
+        if offsets.start >= end {
+            return Some(newest);
+        }
+        let stored = place.dir.check(place.dir.activity.scan(|| place.reader.aborted(offsets, end)))?;
+        (!place.reader.is_removed()).then(|| [stored, newest].concat())
+    }
+}

@@ -1,0 +1,217 @@
+//! Reads for Fetch, from the published view and without a lock that writers hold while they write.
+//!
+//! `remote` continues here for offsets in tiered storage. The other child modules serve other readers:
+//! `list_offsets` answers ListOffsets, `batches` reads for share groups, `repair` for replicas with corrupt
+//! batches, and `next_record` finds the record that a lagging consumer would receive next.
+
+pub(crate) mod batches;
+mod list_offsets;
+pub(crate) mod next_record;
+mod remote;
+mod repair;
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ottla_net::{Part, blocking::block_in_place_if};
+use ottla_replica_core::{FetchPosition, View};
+use ottla_storage::{self as storage, Lease, Slice};
+use ottla_storage_core::{AbortedTransaction, EpochEnd};
+use ottla_types::{ErrorCode, NodeId, Offset};
+use smallvec::SmallVec;
+
+use crate::Replica;
+
+/// Limit of a read in bytes above which verifying the batches may take long. Such a read leaves the worker.
+const LONG_READ: usize = 8 << 20;
+
+/// The kind of reader, which limits the visible records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadAs {
+    /// A consumer with `read_uncommitted`. It reads below the high watermark.
+    Uncommitted,
+    /// A consumer with `read_committed`. It reads below the last stable offset.
+    Committed,
+    /// A follower. It reads below the log end.
+    Follower(NodeId),
+}
+
+impl ReadAs {
+    /// Returns the first offset that the reader may not see.
+    #[must_use]
+    pub fn bound(self, view: &View) -> Offset {
+        match self {
+            Self::Uncommitted => view.high_watermark,
+            Self::Committed => view.last_stable_offset,
+            Self::Follower(_) => view.log_end,
+        }
+    }
+}
+
+/// One partition of a Fetch request.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    /// Position of the reader. The read begins with the batch that contains its offset.
+    pub position: FetchPosition,
+    /// Maximum number of bytes to return.
+    pub max_bytes: usize,
+    /// True if the first batch is returned even if it is larger than `max_bytes`.
+    pub at_least_one_batch: bool,
+    /// The kind of reader.
+    pub reader: ReadAs,
+}
+
+/// One partition of a Fetch response.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// [`ErrorCode::NONE`], or an error that consumers know.
+    pub error: ErrorCode,
+    /// Offsets at the time of the read. Valid also with an error.
+    pub view: View,
+    /// Whole batches.
+    pub records: SmallVec<[Part; 2]>,
+    /// Size of `records` in bytes.
+    pub bytes: usize,
+    /// All of `records` are before this offset. 0 without records.
+    pub end: Offset,
+    /// Set if the reader's log differs from this log after the given end. Then there are no records.
+    pub diverging: Option<EpochEnd>,
+    /// True if the response names the local log start. A repair needs it.
+    pub names_local_start: bool,
+    /// Aborted transactions among the records. `None` unless the reader has `read_committed`. As in Kafka, it
+    /// is also `None` if the first local batch exceeds a limit above 0.
+    pub aborted: Option<Vec<AbortedTransaction>>,
+    /// True if the records are being downloaded from remote storage. The end of the download ends a long
+    /// poll.
+    pub is_loading: bool,
+    /// Time that the read of a backlog took, for [`Replica::rest_after`]. `None` if no rest is needed.
+    pub busy: Option<Duration>,
+}
+
+impl Fetched {
+    pub(crate) fn empty(view: View, error: ErrorCode) -> Self {
+        let records = SmallVec::new();
+        Self {
+            error,
+            view,
+            records,
+            bytes: 0,
+            end: 0,
+            diverging: None,
+            names_local_start: false,
+            aborted: None,
+            is_loading: false,
+            busy: None,
+        }
+    }
+
+    /// True if a long poll must end because of this partition: an error, or a diverging log.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        self.error != ErrorCode::NONE || self.diverging.is_some()
+    }
+}
+
+impl Replica {
+    /// Reads one partition of a Fetch request.
+    #[must_use]
+    pub fn read(&self, request: &ReadRequest) -> Fetched {
+        let view = self.view();
+        let refuse = |error| Fetched::empty(view, error);
+        if self.is_offline()
+            || (request.reader == ReadAs::Committed && self.may_lack_aborts.load(Ordering::Acquire))
+        {
+            return refuse(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        match view.check_fetch(&request.position, || self.divergence(&request.position)) {
+            Ok(None) => {}
+            Ok(Some(end)) => return Fetched { diverging: Some(end), ..refuse(ErrorCode::NONE) },
+            Err(code) => return refuse(code),
+        }
+        let from = request.position.from;
+        let bound = request.reader.bound(&view);
+        if from < view.local_start && from < bound {
+            return self.read_remote(view, request);
+        }
+        let slice = if from >= bound {
+            Ok(Slice::default())
+        } else {
+            let ReadRequest { max_bytes, at_least_one_batch, .. } = *request;
+            let cached = self.place().reader.read_cached(from, max_bytes, bound, at_least_one_batch);
+            let read = || self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch));
+            cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
+        };
+        let mut fetched = match slice {
+            Ok(slice) => self.fetched(view, request, slice),
+            Err(code) => refuse(code),
+        };
+        let has_no_batch = request.at_least_one_batch && fetched.bytes == 0 && !fetched.is_final();
+        if has_no_batch && matches!(request.reader, ReadAs::Follower(_)) && view.needs_empty_batch(from) {
+            self.append_empty_batch(&view);
+        }
+        // Records that have just left the disk are still readable. Their aborted transactions have left, too.
+        let may_be_wrong = fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
+        if may_be_wrong && self.is_offloaded(from, &view) {
+            return self.read(request);
+        }
+        if fetched.bytes == 0 && from < bound && request.max_bytes > 0 && !request.at_least_one_batch {
+            fetched.aborted = None;
+        }
+        fetched
+    }
+
+    /// Plans the rest after a read, and returns it. The caller must delay its response by this time.
+    #[must_use]
+    pub fn rest_after(&self, fetched: &Fetched) -> Duration {
+        fetched.busy.map_or(Duration::ZERO, |busy| self.place().reader.background().rest_after(busy))
+    }
+
+    fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
+        self.peek(|owned| owned.partition.divergence(position))
+    }
+
+    fn fetched(&self, view: View, request: &ReadRequest, slice: Slice) -> Fetched {
+        let aborted = (request.reader == ReadAs::Committed).then(|| {
+            // Most logs have no aborted transactions, and then no lock is needed.
+            let has_none = slice.is_empty() || (!view.has_aborted && self.place().reader.aborted_end() == 0);
+            if has_none { Some(Vec::new()) } else { self.aborted(request.position.from..slice.end) }
+        });
+        if aborted == Some(None) {
+            return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        // A follower that catches up makes records safer, and its response has current records, too.
+        let yields = !matches!(request.reader, ReadAs::Follower(_));
+        let busy = if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
+        let lease =
+            slice.backlog.map(|backlog| Part::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
+        Fetched {
+            records: slice.parts.into_iter().map(part).chain(lease).collect(),
+            busy,
+            bytes: slice.bytes,
+            end: slice.end,
+            aborted: aborted.flatten(),
+            ..Fetched::empty(view, ErrorCode::NONE)
+        }
+    }
+}
+
+/// The owner of an empty part behind the records of a backlog. The connection drops it when they are sent.
+struct UntilSent {
+    _lease: Arc<Lease>,
+}
+
+impl AsRef<[u8]> for UntilSent {
+    fn as_ref(&self) -> &[u8] {
+        &[]
+    }
+}
+
+fn part(part: storage::Part) -> Part {
+    match part {
+        storage::Part::Memory(bytes) => Part::Bytes(bytes),
+        storage::Part::File { file, offset, len } => Part::File { file, offset, len },
+    }
+}

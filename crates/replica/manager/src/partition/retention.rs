@@ -1,0 +1,182 @@
+//! Applies retention to one log: finds the segments that expire or leave the disk, and detaches them.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use ottla_config::TopicConfig;
+use ottla_replica_core::{Effects, Event};
+use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
+use ottla_storage_core::{
+    Lineage,
+    retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
+};
+use ottla_types::{Millis, Offset};
+
+use super::{Owned, Replica, Wakeup};
+use crate::{DiskState, log_dirs::Dir, producer_state};
+
+/// The result of a log's check.
+#[derive(Clone, Copy)]
+pub(crate) enum Due {
+    /// Records expire.
+    Delete(Expired),
+    /// Segments leave the disk, but no record expires.
+    Offload(Expired),
+    /// A timestamp in the future keeps this segment.
+    Future(StoredSegment),
+}
+
+impl Replica {
+    /// Returns the sizes and ages of the segments. `None` if the log is not in service.
+    pub(crate) fn stored_segments(&self, owned: &Owned, now: Millis) -> Option<Vec<StoredSegment>> {
+        if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Answers {
+            return None;
+        }
+        let settings = self.settings.load();
+        let place = self.place();
+        let needs_age = limits(&settings).ms >= 0 || settings.tiering.is_some();
+        let segments = place.reader.segments();
+        let active = segments.last().map_or(0, |segment| segment.base_offset);
+        Some(segments.iter().map(|segment| stored(segment, active, &place.reader, needs_age, now)).collect())
+    }
+
+    /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
+    pub(crate) fn check_retention(&self, owned: &Owned, now: Millis) -> Option<Due> {
+        let mut segments = self.stored_segments(owned, now)?;
+        if self.tiering().is_some_and(|tiering| tiering.copies && tiering.local_retention_ms >= 0) {
+            // No record expires here, so a timestamp in the future need not fill the disk (KAFKA-20609).
+            for segment in segments.iter_mut().filter(|segment| segment.newest > now) {
+                segment.newest = self.place().reader.last_write(segment.base).unwrap_or(segment.newest);
+            }
+        }
+        let partition = &owned.partition;
+        let log = partition.stored_log(&segments);
+        let settings = self.settings.load();
+        let is_spared = settings.cleanup_compact && self.remote().is_some_and(|it| it.spares_restored());
+        let mut limits = if is_spared { RetentionLimits::NONE } else { limits(&settings) };
+        let due = match self.tiering().filter(|tiering| tiering.copies) {
+            Some(tiering) => {
+                limits =
+                    RetentionLimits { ms: tiering.local_retention_ms, bytes: tiering.local_retention_bytes };
+                self.offloaded(&log, &partition.lineage(), limits, now).map(Due::Offload)
+            }
+            // Segments that have left the disk are not expired.
+            None => log.expired(limits, now).map(|expired| match expired.log_start > log.log_start {
+                true => Due::Delete(expired),
+                false => Due::Offload(expired),
+            }),
+        };
+        due.or_else(|| log.waits_for_future(limits, now).copied().map(Due::Future))
+    }
+
+    /// Returns the segments that leave the disk: they are due, and this broker has seen their copies.
+    fn offloaded(
+        &self,
+        log: &StoredLog<'_>,
+        lineage: &Lineage,
+        limits: RetentionLimits,
+        now: Millis,
+    ) -> Option<Expired> {
+        let remote = self.remote()?;
+        let due = log.offloaded(limits, now, remote.copied_end(self, lineage).unwrap_or(0))?;
+        log.offloaded(limits, now, remote.verified_end(self, lineage, due.log_start))
+    }
+
+    pub(crate) fn warn_of_future(&self, segment: &StoredSegment, now: Millis) {
+        tracing::warn!(
+            "{}: retention waits for a timestamp in the future: {} has a record that is {} s ahead. This segment and all \
+             later ones stay. Correct the producer's clock, or lower message.timestamp.after.max.ms",
+            self.name,
+            self.place().reader.segment_path(segment.base).display(),
+            segment.newest.since(now) / 1000
+        );
+    }
+
+    /// Moves the log start past the segments that must be deleted.
+    pub(crate) fn expire(&self, now: Millis) -> Option<()> {
+        if self.tiering().is_some() {
+            // After a power cut, the log must not end before its start. Appends do not wait for this sync.
+            let reader = Arc::clone(&self.place().reader);
+            reader.sync_up_to(reader.sealed_end()).inspect_err(|fault| self.fail(fault)).ok()?;
+        }
+        let wakeup = self.with(|owned| {
+            let due = self.check_retention(owned, now)?;
+            let (Due::Delete(Expired { log_start, roll }) | Due::Offload(Expired { log_start, roll })) = due
+            else {
+                return None;
+            };
+            if roll {
+                let log = owned.log.as_mut()?;
+                self.on_disk(|| log.roll())?;
+            }
+            match due {
+                Due::Delete(_) => Some(self.advance_log_start(owned, log_start)),
+                _ => self.offload(owned, log_start),
+            }
+        })?;
+        self.wake(wakeup);
+        Some(())
+    }
+
+    /// Moves the local log start to `to`. The earlier records stay readable in remote storage.
+    fn offload(&self, owned: &mut Owned, to: Offset) -> Option<Wakeup> {
+        let mut effects = Effects::default();
+        let is_synced = self.place().reader.recovery_point() >= to;
+        // A copy in another log dir has other segments, and must begin where one of them does.
+        let must_wait = owned.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
+        if to > owned.partition.local_start() && is_synced && !must_wait {
+            let aborted = self.aborted_in(owned, to..to)?;
+            let producers =
+                producer_state::snapshot(&owned.partition.producers().at_local_start(to, &aborted));
+            let log = owned.log.as_mut()?;
+            self.on_disk(|| log.offload(to, producers))?;
+            owned.partition.on(Millis(0), Event::Offloaded { to }, &mut effects);
+        }
+        Some(self.publish(owned, &effects))
+    }
+
+    /// Removes the segments below the log start from the log. Returns the files that are left to remove.
+    /// Does not take the partition's lock, because appends would then wait for syncs.
+    pub(crate) fn detach_expired(&self, dir: &Dir) -> Option<DetachedHead> {
+        let place = Arc::clone(&self.place());
+        let mut head = DetachedHead::default();
+        if !self.is_in_service() || place.dir.number != dir.number {
+            return None;
+        }
+        dir.fail_on_error(place.reader.detach_below_start(&mut head));
+        if head.deletion.segments == 0 {
+            // The disk may have been too full to store the new log start.
+            return None;
+        }
+        tracing::info!(
+            partition = %self.name, segments = head.deletion.segments, bytes = head.deletion.bytes,
+            log_start = self.view().local_start, "deleted old segments"
+        );
+        Some(head)
+    }
+}
+
+pub(crate) fn limits(topic: &TopicConfig) -> RetentionLimits {
+    if topic.cleanup_delete {
+        RetentionLimits { ms: topic.retention_ms, bytes: topic.retention_bytes }
+    } else {
+        RetentionLimits::NONE
+    }
+}
+
+/// Returns the size and age of a segment. `active` is the base offset of the active segment.
+fn stored(
+    segment: &SegmentInfo,
+    active: Offset,
+    log: &LogReader,
+    needs_age: bool,
+    now: Millis,
+) -> StoredSegment {
+    let is_new = segment.size == 0 && segment.base_offset == active;
+    let newest = match segment.max_timestamp {
+        // Records of old clients have no timestamps, and compaction can remove all records of a segment. Both
+        // are rare, so the time of the file's last write is seldom read.
+        -1 if !is_new && needs_age => log.last_write(segment.base_offset).unwrap_or(now),
+        timestamp => Millis(timestamp),
+    };
+    StoredSegment { base: segment.base_offset, size: segment.size, newest }
+}

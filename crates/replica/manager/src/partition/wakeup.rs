@@ -1,0 +1,160 @@
+//! Requests and fetch sessions that wait for a change of a replica.
+
+use std::sync::{
+    Arc,
+    atomic::{Ordering, fence},
+};
+
+use ottla_replica_core::View;
+
+use super::{Replica, fetch_sessions::Watchers};
+use crate::{Changes, LongPoll, Mark, purgatory::long_poll::Waiting};
+
+/// Everything that waits on one partition.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    /// Followers wait for appends.
+    followers: Readers,
+    /// Consumers wait for the high watermark, or for the last stable offset.
+    consumers: Readers,
+}
+
+impl Waiters {
+    fn of(&self, followers: bool) -> &Readers {
+        if followers { &self.followers } else { &self.consumers }
+    }
+}
+
+/// The readers of one kind.
+#[derive(Debug, Default)]
+struct Readers {
+    /// Requests without a session.
+    polls: Waiting,
+    sessions: Watchers,
+}
+
+impl Readers {
+    fn wake(&self, replica: &Replica, change: Change) {
+        match change {
+            Change::None => {}
+            Change::Offsets => self.sessions.changed(replica, None),
+            Change::Records(bytes) => {
+                self.sessions.changed(replica, Some(bytes));
+                self.polls.notify(bytes);
+            }
+        }
+    }
+}
+
+/// A change of a replica, as readers of one kind see it.
+#[derive(Clone, Copy, Debug, Default)]
+enum Change {
+    #[default]
+    None,
+    /// The next response may differ, but no wait ends.
+    Offsets,
+    /// This many more bytes are readable.
+    Records(usize),
+}
+
+impl Change {
+    /// Lets each waiting request look again, however many bytes it lacks.
+    const ANY: Self = Self::Records(usize::MAX);
+
+    /// Returns the change for new records. Records from before the start were never counted, so 0 stands for
+    /// an unknown size.
+    fn records(bytes: usize) -> Self {
+        if bytes == 0 { Self::ANY } else { Self::Records(bytes) }
+    }
+}
+
+/// The waiting requests that a change can complete.
+#[derive(Clone, Copy, Debug, Default)]
+#[must_use = "a request may wait for this change"]
+pub(crate) struct Wakeup {
+    followers: Change,
+    consumers: Change,
+}
+
+impl Wakeup {
+    /// For changes other than new records, such as a failed log dir.
+    const ALL: Self = Self { followers: Change::ANY, consumers: Change::ANY };
+
+    /// Returns the wakeup for a new view. `appended` is the number of bytes after the old log end, and
+    /// `uncommitted` the number after the old high watermark.
+    pub(super) fn between(before: &View, view: &View, appended: usize, uncommitted: usize) -> Self {
+        // Waiting requests may have the old leader epoch. They must fail at once, not at the next record.
+        if (view.leader, view.leader_epoch) != (before.leader, before.leader_epoch) {
+            return Self::ALL;
+        }
+        let followers = if view.log_end > before.log_end {
+            Change::records(appended)
+        } else if view != before {
+            Change::Offsets
+        } else {
+            Change::None
+        };
+        // The short marker of a transaction shows all records that the transaction has held back.
+        let ends_transaction = before.last_stable_offset < before.high_watermark
+            && view.last_stable_offset > before.last_stable_offset;
+        let without_appends = View { log_end: view.log_end.min(before.log_end), ..*view };
+        let consumers = if ends_transaction {
+            Change::ANY
+        } else if view.high_watermark > before.high_watermark {
+            Change::records(uncommitted)
+        } else if without_appends != *before {
+            Change::Offsets
+        } else {
+            Change::None
+        };
+        Self { followers, consumers }
+    }
+}
+
+impl Replica {
+    pub(crate) fn wake(&self, wakeup: Wakeup) {
+        self.waiters.followers.wake(self, wakeup.followers);
+        self.waiters.consumers.wake(self, wakeup.consumers);
+    }
+
+    /// Lets all waiting requests look again.
+    pub(crate) fn wake_all(&self) {
+        self.wake(Wakeup::ALL);
+    }
+
+    /// Lets waiting consumers read again, because a download from remote storage has ended.
+    pub fn downloaded(&self) {
+        let mut view = self.view.lock();
+        view.downloads = view.downloads.wrapping_add(1);
+        drop(view);
+        self.waiters.consumers.wake(self, Change::ANY);
+    }
+
+    /// Reports later changes of this replica to a session's `slot`. `mark` is from the session's latest
+    /// [`Changes::take`]. Read the replica after this call, or a change in between is missed.
+    pub fn report_to(self: &Arc<Self>, changes: &Arc<Changes>, slot: usize, mark: Mark) {
+        self.sessions(changes.is_for_follower()).add(self, changes, slot, mark);
+    }
+
+    /// Returns the fetch sessions of followers, or those of consumers.
+    pub(crate) fn sessions(&self, followers: bool) -> &Watchers {
+        &self.waiters.of(followers).sessions
+    }
+}
+
+impl LongPoll {
+    /// Counts the bytes that become readable in `replica` after the view `seen`. Returns false if the replica
+    /// has changed since `seen`: new records, a download, another leader, its removal or a failed log dir.
+    /// Then the caller must read again instead of waiting.
+    #[must_use]
+    pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
+        replica.waiters.of(follower).polls.register(self.waiter());
+        fence(Ordering::SeqCst);
+        let relevant = |view: &View| {
+            let end = if follower { view.log_end } else { view.high_watermark };
+            let stable = (!follower).then_some(view.last_stable_offset);
+            (end, stable, view.leader, view.leader_epoch, view.downloads)
+        };
+        replica.is_in_service() && relevant(&replica.view()) == relevant(seen)
+    }
+}

@@ -1,0 +1,276 @@
+//! Reports to the controller which log dirs hold this broker's replicas (AssignReplicasToDirs, KIP-858).
+
+use std::sync::{Arc, OnceLock, Weak, atomic::Ordering};
+
+use ottla_codec::messages::AssignReplicasToDirsResponse;
+use ottla_metadata::{directory, feature};
+use ottla_replica_core::requests::{self, ReplicaDirs};
+use ottla_service::Task;
+use ottla_types::{Backoff, ErrorCode, TopicId, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, watch},
+};
+use uuid::Uuid;
+
+use crate::{ControllerLink, DiskState, Replica, partition::Withdrawal, registry::Registry};
+
+/// Maximum number of replicas in a request, as in Kafka. More replicas wait for the next request.
+const MAX_REPLICAS: usize = 2_250;
+/// Wait before a retry.
+const BACKOFF: Backoff = Backoff::from_millis(50, 10_000);
+
+/// Dirs that the controller does not know yet.
+#[derive(Default)]
+struct Pending {
+    /// For later requests.
+    queued: ReplicaDirs,
+    /// In the current request.
+    sent: ReplicaDirs,
+}
+
+impl Pending {
+    /// Queues a replica's dir. False if the same dir is already queued or in the current request.
+    fn add(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
+        if self.queued.get(&id).or(self.sent.get(&id)) == Some(&dir) {
+            return false;
+        }
+        self.queued.insert(id, dir);
+        true
+    }
+
+    /// Queues a replica's dir even if the current request has it. False if the same dir is already queued.
+    ///
+    /// The controller may have handled that request already, and after it an older one that had timed out.
+    /// No later image would then cause another report.
+    fn add_again(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
+        self.queued.insert(id, dir) != Some(dir)
+    }
+
+    /// Fills the next request. `assigned` returns the dir in the metadata; `None` for deleted partitions.
+    /// Returns the dirs that need no request, because the metadata already has them.
+    fn fill_request(&mut self, assigned: impl Fn(TopicPartitionId) -> Option<Uuid>) -> ReplicaDirs {
+        let mut known = ReplicaDirs::new();
+        while self.sent.len() < MAX_REPLICAS
+            && let Some((id, dir)) = self.queued.pop_first()
+        {
+            match assigned(id) {
+                Some(assigned) if assigned == dir => known.insert(id, dir),
+                Some(_) => self.sent.insert(id, dir),
+                None => None,
+            };
+        }
+        known
+    }
+
+    /// Ends the current request. Failed dirs are queued again, unless a newer dir of the replica is queued.
+    fn finish_request(&mut self, failed: ReplicaDirs) {
+        self.sent.clear();
+        for (id, dir) in failed {
+            self.queued.entry(id).or_insert(dir);
+        }
+    }
+}
+
+/// Reports log dirs, one request at a time.
+pub(crate) struct Assignments {
+    registry: Arc<Registry>,
+    pending: Mutex<Pending>,
+    /// Number of dirs that the controller does not know yet.
+    left: watch::Sender<usize>,
+    /// Wakes the task when there is something to send.
+    signal: Arc<Notify>,
+    task: OnceLock<Task>,
+}
+
+impl Assignments {
+    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+        let pending = Mutex::default();
+        let left = watch::Sender::new(0);
+        Self { registry, pending, left, signal: Arc::default(), task: OnceLock::new() }
+    }
+
+    /// Starts the task that sends the requests.
+    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerLink>) {
+        let work = run(Arc::downgrade(self), Arc::clone(&self.signal), controller);
+        self.task.get_or_init(|| Task::start_on(runtime, "dir-assignments", work));
+    }
+
+    /// Ends the task.
+    pub(crate) fn stop(&self) {
+        self.task.get().inspect(|task| task.stop());
+    }
+
+    /// Wakes the task, because the broker has registered.
+    pub(crate) fn wake(&self) {
+        self.signal.notify_one();
+    }
+
+    /// True if the controller must know the dir of a replica. Old metadata versions have no dirs.
+    pub(crate) fn are_required(&self) -> bool {
+        self.task.get().is_some() && self.has_dirs()
+    }
+
+    fn has_dirs(&self) -> bool {
+        self.registry.image().feature_level(feature::METADATA_VERSION) >= directory::LEVEL
+    }
+
+    fn update<T>(&self, f: impl FnOnce(&mut Pending) -> T) -> T {
+        let mut pending = self.pending.lock();
+        let result = f(&mut pending);
+        self.left.send_replace(pending.queued.len() + pending.sent.len());
+        result
+    }
+
+    /// Reports that this broker's replica is in `dir`.
+    pub(crate) fn assign(&self, id: TopicPartitionId, dir: Uuid) {
+        if self.has_dirs() && self.update(|pending| pending.add(id, dir)) {
+            self.signal.notify_one();
+        }
+    }
+
+    /// Reports the dir of a replica's log, or that the replica has withdrawn.
+    pub(crate) fn report(&self, replica: &Replica) {
+        // The dir is read under the lock, so that the last report has the last state.
+        let add = |pending: &mut Pending| {
+            replica.reported_dir().is_some_and(|dir| pending.add_again(replica.id(), dir))
+        };
+        if self.has_dirs() && self.update(add) {
+            self.signal.notify_one();
+        }
+    }
+
+    /// Adds or removes a reason for a replica's withdrawal, and reports a change.
+    pub(crate) fn set_withdrawn(&self, replica: &Replica, reason: Withdrawal, applies: bool) {
+        let before = match applies {
+            true => replica.withdrawals.fetch_or(reason as u8, Ordering::AcqRel),
+            false => replica.withdrawals.fetch_and(!(reason as u8), Ordering::AcqRel),
+        };
+        if (before & reason as u8 != 0) != applies {
+            self.report(replica);
+        }
+    }
+
+    /// True if the controller has accepted all reports, and thereby all withdrawals.
+    pub(crate) fn are_confirmed(&self) -> bool {
+        self.are_required() && *self.left.borrow() == 0
+    }
+
+    /// Waits until the controller knows the dirs of all replicas.
+    pub(crate) async fn finished(&self) {
+        // Fails only if the sender is dropped, and `self` holds it.
+        let _ = self.left.subscribe().wait_for(|left| *left == 0).await;
+    }
+
+    /// Returns the dirs for the next request.
+    fn next_request(&self) -> ReplicaDirs {
+        let (known, sent) = self.update(|pending| {
+            // The image is read under the lock. If a newer image has another dir, `assign` then queues this
+            // broker's dir again.
+            let known = pending.fill_request(|id| self.registry.assigned_dir(id));
+            (known, pending.sent.clone())
+        });
+        known.into_iter().for_each(|(id, dir)| self.confirm(id, dir));
+        sent
+    }
+
+    /// Lets a move to `dir` complete, because the controller knows the new dir.
+    fn confirm(&self, id: TopicPartitionId, dir: Uuid) {
+        let future = self
+            .registry
+            .by_id(id)
+            .and_then(|replica| replica.with_unless(DiskState::Stalls, |owned| owned.future.clone())?);
+        if let Some(future) = future.filter(|future| future.dir.id() == Some(dir)) {
+            future.assigned.store(true, Ordering::Release);
+        }
+    }
+
+    /// Processes a response. True if some dirs must be sent again.
+    fn finish(
+        &self,
+        mut sent: ReplicaDirs,
+        response: Result<AssignReplicasToDirsResponse, ErrorCode>,
+    ) -> bool {
+        let response = response.and_then(|response| match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response),
+            error => Err(error),
+        });
+        let dirs = response.map(|response| response.directories).unwrap_or_else(|error| {
+            tracing::debug!("AssignReplicasToDirs failed: {error}");
+            Vec::new()
+        });
+        for (dir, topic) in dirs.iter().flat_map(|dir| dir.topics.iter().map(move |topic| (dir.id, topic))) {
+            for partition in &topic.partitions {
+                let id =
+                    TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
+                match ErrorCode(partition.error_code) {
+                    _ if sent.get(&id) != Some(&dir) => {}
+                    ErrorCode::NONE => {
+                        sent.remove(&id);
+                        self.confirm(id, dir);
+                    }
+                    error => tracing::debug!("AssignReplicasToDirs for {id:?} failed: {error}"),
+                }
+            }
+        }
+        // The next request leaves out topics that were deleted.
+        let retry = !sent.is_empty();
+        self.update(|pending| pending.finish_request(sent));
+        retry
+    }
+}
+
+/// Sends requests until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
+async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
+    let mut backoff = BACKOFF;
+    loop {
+        let Some(strong) = assignments.upgrade() else { return };
+        let node = strong.registry.node;
+        let broker_epoch = strong.registry.broker_epoch();
+        let sent = broker_epoch.map(|_| strong.next_request()).unwrap_or_default();
+        drop(strong);
+        let broker_epoch = if sent.is_empty() { None } else { broker_epoch };
+        let Some(broker_epoch) = broker_epoch else {
+            signal.notified().await;
+            continue;
+        };
+        let response = controller.assign_dirs(requests::assign_dirs(node, broker_epoch, &sent)).await;
+        let Some(strong) = assignments.upgrade() else { return };
+        let retry = strong.finish(sent, response);
+        drop(strong);
+        if retry {
+            tokio::time::sleep(backoff.next_wait()).await;
+        } else {
+            backoff.reset();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skips_dirs_that_are_already_in_a_request() {
+        let id = |partition| TopicPartitionId { topic: TopicId::METADATA, partition };
+        let mut pending = Pending::default();
+        let a = Uuid::from_u128(1);
+        let b = Uuid::from_u128(2);
+        assert!(pending.add(id(0), a) && pending.add(id(1), a));
+        assert!(!pending.add(id(0), a));
+        // The cluster knows the dir of partition 0.
+        let known = pending.fill_request(|partition| Some(if partition == id(0) { a } else { b }));
+        assert_eq!(
+            (known, &pending.sent),
+            (ReplicaDirs::from([(id(0), a)]), &ReplicaDirs::from([(id(1), a)]))
+        );
+        assert!(!pending.add(id(1), a));
+        assert!(pending.add(id(0), a), "the next image has another dir");
+        assert!(pending.add(id(1), b));
+        // The request failed, and partition 1 has a newer dir.
+        pending.finish_request(ReplicaDirs::from([(id(1), a)]));
+        assert_eq!(pending.fill_request(|_| Some(Uuid::nil())), ReplicaDirs::new());
+        assert_eq!(pending.sent, ReplicaDirs::from([(id(0), a), (id(1), b)]));
+    }
+}

@@ -1,0 +1,136 @@
+//! DescribeLogDirs: the contents of each log dir.
+
+use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
+
+use ottla_metadata::{directory, feature};
+use ottla_types::TopicPartition;
+
+use crate::{
+    DiskCall, DiskState,
+    log_dirs::{Dir, Dirs},
+    registry::Registry,
+    settings::is_cordoned,
+};
+
+/// An online log dir.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedDir {
+    /// Path of the dir.
+    pub path: PathBuf,
+    /// The dir's logs and future logs, sorted by name.
+    pub logs: Vec<DescribedLog>,
+    /// Size of the volume in bytes; `None` if the system does not report it.
+    pub total_bytes: Option<u64>,
+    /// Free space of the volume in bytes.
+    pub usable_bytes: Option<u64>,
+    /// True if the dir gets no new replicas (KIP-1066).
+    pub is_cordoned: bool,
+}
+
+/// A log in a log dir.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedLog {
+    /// The log's partition.
+    pub name: TopicPartition,
+    /// Size of all segments in bytes.
+    pub size: u64,
+    /// Number of missing offsets: up to the high watermark, or for a future log up to the current log's end.
+    pub lag: i64,
+    /// True for a future log, which will replace the log in another dir.
+    pub is_future: bool,
+}
+
+/// Health of an online log dir. Counts begin at the start of the process.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DirStatus {
+    /// Path of the dir.
+    pub path: PathBuf,
+    /// Size of the volume and its free space in bytes; `None` if they are not known.
+    pub space: Option<(u64, u64)>,
+    /// True if producers are refused because the disk is full.
+    pub is_full: bool,
+    /// True if the disk does not answer.
+    pub hangs: bool,
+    /// Number and total duration of the slow calls of each kind.
+    pub slow_calls: [(DiskCall, (u64, Duration)); DiskCall::ALL.len()],
+    /// Verified share of the scrub's present pass, from 0 to 1. It stays 1 until the next pass.
+    pub scrub_progress: f64,
+    /// Bytes that the scrub has verified.
+    pub scrubbed_bytes: u64,
+    /// Passes that the scrub has completed.
+    pub scrub_passes: u64,
+    /// Seconds for which the scrub, compaction and reads of backlogs have left the disk to current traffic.
+    pub rested_seconds: f64,
+    /// Damaged ranges that were found.
+    pub damage_found: u64,
+    /// Damaged ranges that were repaired or deleted.
+    pub damage_repaired: u64,
+    /// Replicas whose repair is not complete.
+    pub damaged_replicas: usize,
+}
+
+impl DirStatus {
+    /// Reads only memory, so a hung disk does not delay it.
+    pub(crate) fn of(dir: &Dir) -> Self {
+        let counts = &dir.counts;
+        Self {
+            path: dir.path().to_path_buf(),
+            space: dir.space().measured(),
+            is_full: !dir.space().accepts(false),
+            hangs: dir.hangs(),
+            slow_calls: DiskCall::ALL.map(|call| (call, dir.activity.slow.totals(call))),
+            scrub_progress: f64::from_bits(counts.progress.load(Ordering::Relaxed)),
+            scrubbed_bytes: counts.scrubbed.get(),
+            scrub_passes: counts.passes.get(),
+            rested_seconds: dir.storage.background().rested().as_secs_f64(),
+            damage_found: counts.found.get(),
+            damage_repaired: counts.repaired.get(),
+            damaged_replicas: counts.damaged.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// Describes the online log dirs, in the order of `log.dirs`. `wanted` picks the partitions.
+pub(crate) fn describe(
+    dirs: &Dirs,
+    registry: &Registry,
+    wanted: impl Fn(&TopicPartition) -> bool,
+) -> Vec<DescribedDir> {
+    let config = registry.config();
+    let has_cordons = registry.image().feature_level(feature::METADATA_VERSION) >= directory::CORDON_LEVEL;
+    let mut positions = vec![None; dirs.opened().len()];
+    let mut described = Vec::with_capacity(dirs.opened().len());
+    for dir in dirs.online().filter(|dir| !dir.hangs()) {
+        let space =
+            dir.activity.scan(|| dir.storage.space()).inspect_err(|fault| tracing::warn!("{fault}")).ok();
+        positions[dir.number] = Some(described.len());
+        described.push(DescribedDir {
+            path: dir.path().to_path_buf(),
+            logs: Vec::new(),
+            total_bytes: space.map(|(total, _)| total),
+            usable_bytes: space.map(|(_, usable)| usable),
+            is_cordoned: has_cordons && is_cordoned(&config, dir.path()),
+        });
+    }
+    registry.each(|replica| {
+        if !wanted(&replica.name) || replica.place().dir.hangs() {
+            return;
+        }
+        let view = replica.view();
+        let place = replica.place();
+        let mut add = |dir: usize, size, lag: i64, is_future| {
+            if let Some(at) = positions[dir] {
+                let name = replica.name.clone();
+                described[at].logs.push(DescribedLog { name, size, lag: lag.max(0), is_future });
+            }
+        };
+        add(place.dir.number, place.reader.size(), view.high_watermark - view.log_end, false);
+        if let Some(future) = replica.with_unless(DiskState::Stalls, |owned| owned.future.clone()).flatten() {
+            add(future.dir.number, future.reader.size(), view.log_end - future.reader.log_end(), true);
+        }
+    });
+    for dir in &mut described {
+        dir.logs.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+    described
+}

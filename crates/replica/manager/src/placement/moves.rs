@@ -1,0 +1,219 @@
+//! Moves replicas to other log dirs of this broker (KIP-113).
+//!
+//! One thread copies all moving logs. Each copy is a future log in the new dir, named as in Kafka. So a move
+//! continues after a restart. When the copy has caught up, the controller must assign the new dir. Then the
+//! copy replaces the log under the replica's lock, and the old log is deleted. If that fails, the log stays
+//! where it was.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_metadata::directory;
+use ottla_service::Worker;
+use ottla_storage::ReadError;
+use parking_lot::Mutex;
+
+use super::assignments::Assignments;
+use crate::{
+    DiskState, Replica,
+    log_dirs::future_log::{CHUNK, CopyError, FutureLog},
+    partition::Place,
+    registry::Registry,
+};
+
+/// Wait between two attempts if nothing can be copied.
+const RETRY: Duration = Duration::from_millis(20);
+/// Longest pause between two copies. At very low rate limits, this pause is too short to keep the limit.
+const MAX_PAUSE_MS: u64 = 60_000;
+/// Sleep while no replica moves. The next move ends it.
+const IDLE: Duration = Duration::from_secs(3_600);
+
+/// The replicas that move, and the thread that copies them.
+pub(crate) struct Moves {
+    registry: Arc<Registry>,
+    assignments: Arc<Assignments>,
+    replicas: Mutex<Vec<Arc<Replica>>>,
+    worker: Worker,
+}
+
+/// Result of one step of a move.
+enum Step {
+    /// This many bytes were copied.
+    Copied(usize),
+    Waiting,
+    Finished,
+}
+
+impl Moves {
+    pub(crate) fn new(registry: Arc<Registry>, assignments: Arc<Assignments>) -> Self {
+        Self { registry, assignments, replicas: Mutex::default(), worker: Worker::default() }
+    }
+
+    /// Returns the replicas that move now.
+    pub(crate) fn list(&self) -> Vec<Arc<Replica>> {
+        self.replicas.lock().clone()
+    }
+
+    /// Wakes the thread after a change of the rate limit.
+    pub(crate) fn wake(&self) {
+        self.worker.alarm.ring();
+    }
+
+    /// Ends the thread.
+    pub(crate) fn stop(&self) {
+        self.worker.stop();
+    }
+
+    /// Starts to copy a replica's log to `future`. The replica has no other future log.
+    pub(crate) fn begin(self: &Arc<Self>, replica: &Arc<Replica>, future: Arc<FutureLog>) {
+        replica.with(|owned| {
+            owned.future = Some(future);
+            if let Some(ends) = &owned.cleaning {
+                ends.store(true, Ordering::Relaxed);
+            }
+        });
+        self.replicas.lock().push(Arc::clone(replica));
+        // Ring before the thread starts. A later ring could end the first pause for the rate limit.
+        self.wake();
+        let moves = Arc::clone(self);
+        if let Err(error) = self.worker.start("replica-alter-log-dirs", move || moves.run()) {
+            tracing::warn!(%error, "Replicas do not move between log dirs: no thread could be started");
+        }
+    }
+
+    /// Cancels the move of a replica. `delete` also deletes the future log.
+    pub(crate) fn cancel(&self, replica: &Arc<Replica>, delete: bool) {
+        let Some(future) = replica.with(|owned| owned.future.take()) else { return };
+        self.remove_finished();
+        if let Some(log) = future.take()
+            && delete
+            && !future.dir.is_offline()
+        {
+            future.dir.remove(log);
+        }
+        tracing::debug!("{}: the move to log dir {} is cancelled", replica.name, future.dir.path().display());
+        // The controller may have assigned the new dir already.
+        if future.asked.load(Ordering::Acquire) {
+            let place = replica.place();
+            let dir = if place.dir.is_offline() { Some(directory::LOST) } else { place.dir.id() };
+            if let Some(dir) = dir {
+                self.assignments.assign(replica.id(), dir);
+            }
+        }
+    }
+
+    /// Forgets the replicas that no longer move.
+    fn remove_finished(&self) {
+        self.replicas.lock().retain(|replica| replica.with(|owned| owned.future.is_some()));
+    }
+
+    fn run(&self) {
+        loop {
+            let moving = self.list();
+            let mut wait = if moving.is_empty() { IDLE } else { RETRY };
+            for replica in moving {
+                let rate = self.registry.config().dirs.move_rate.max(1).unsigned_abs();
+                let chunk = usize::try_from(rate).unwrap_or(CHUNK).clamp(1, CHUNK);
+                match self.advance(&replica, chunk) {
+                    Step::Copied(bytes) => {
+                        wait = Duration::ZERO;
+                        let pause = bytes as u64 * 1_000 / rate;
+                        if !self.worker.alarm.pause(Duration::from_millis(pause.min(MAX_PAUSE_MS))) {
+                            return;
+                        }
+                    }
+                    Step::Waiting => {}
+                    Step::Finished => self.remove_finished(),
+                }
+            }
+            if !self.worker.alarm.sleep(wait) {
+                return;
+            }
+        }
+    }
+
+    /// Copies up to `chunk` bytes. If the copy has caught up, it replaces the log.
+    fn advance(&self, replica: &Arc<Replica>, chunk: usize) -> Step {
+        if replica.disk_state() != DiskState::Answers {
+            return Step::Waiting;
+        }
+        let (future, cleaning) = replica.with(|owned| (owned.future.clone(), owned.cleaning.is_some()));
+        let Some(future) = future else { return Step::Finished };
+        let place = Arc::clone(&replica.place());
+        if future.dir.is_offline() || place.dir.is_offline() {
+            tracing::info!("{}: the move is cancelled, because a log dir is offline", replica.name);
+            self.cancel(replica, false);
+            return Step::Finished;
+        }
+        if future.dir.hangs() {
+            return Step::Waiting;
+        }
+        if replica.has_lost_records() || replica.is_withdrawn() {
+            // A copy would hide the loss from the next start, and its new dir would end the withdrawal.
+            return Step::Waiting;
+        }
+        if cleaning {
+            // The compaction ends soon, and no other begins during the move. A copy made now could keep
+            // records that the compaction removes.
+            return Step::Waiting;
+        }
+        match future.copy(&place.reader, chunk) {
+            Ok(bytes) if bytes >= chunk => return Step::Copied(bytes),
+            Ok(_) if self.is_assigned(replica, &future) && replace(replica, &future) => {
+                return Step::Finished;
+            }
+            Ok(_) | Err(CopyError::Read(ReadError::OutOfRange { .. })) => {}
+            Err(CopyError::Read(ReadError::Fault(fault))) => replica.fail(&fault),
+            Err(CopyError::Write(fault)) => future.dir.fail(&fault),
+        }
+        Step::Waiting
+    }
+
+    /// True if the controller has assigned the new dir, or need not. Otherwise asks the controller to assign
+    /// it.
+    fn is_assigned(&self, replica: &Replica, future: &FutureLog) -> bool {
+        let Some(dir) = future.dir.id() else { return true };
+        if !self.assignments.are_required() {
+            return true;
+        }
+        if future.assigned.load(Ordering::Acquire) || self.registry.assigned_dir(replica.id()) == Some(dir) {
+            return true;
+        }
+        future.asked.store(true, Ordering::Release);
+        self.assignments.assign(replica.id(), dir);
+        false
+    }
+}
+
+/// Replaces a replica's log with its future log. False if the caller must try again.
+fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
+    // Most of both logs is synced before the lock is taken. If the old disk fails, the copy still replaces
+    // the log.
+    let old = Arc::clone(&replica.place().reader);
+    let _ = old.sync_up_to(old.log_end());
+    if future.dir.check(future.reader.sync_up_to(future.reader.log_end())).is_none() {
+        return false;
+    }
+    replica.with(|owned| {
+        let is_current = owned.future.as_ref().is_some_and(|current| Arc::ptr_eq(current, future));
+        let (true, Some(old)) = (is_current, &owned.log) else { return true };
+        let from = Arc::clone(&replica.place().dir);
+        if from.hangs() || replica.is_withdrawn() {
+            return false;
+        }
+        let Some((log, aside)) = future.replace(old, &from, &owned.partition) else { return false };
+        let old = owned.log.replace(log);
+        owned.future = None;
+        replica.set_place(Place { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
+        future.dir.unstored.note(!owned.partition.awaits_store());
+        if let (Some(old), Some(aside)) = (old, aside) {
+            from.fail_on_error(from.storage.remove_aside(old, aside));
+        }
+        let from = from.path().display();
+        let to = future.dir.path().display();
+        tracing::info!("{}: moved from log dir {from} to {to}", replica.name);
+        true
+    })
+}

@@ -1,0 +1,276 @@
+//! Assigns partitions to fetchers, and starts and stops the fetchers' tasks.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use ottla_config::MemoryPart;
+use ottla_metadata::Image;
+use ottla_metrics::Metrics;
+use ottla_types::{
+    LeaderEpoch, Millis, NO_LEADER, NodeId, TopicPartition, TopicPartitionId, java_string_hash,
+};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use super::{
+    link::{LeaderLink, LeaderLinks},
+    memory::FetcherMemory,
+    task::FetcherDriver,
+};
+use crate::{ControllerLink, Replica, registry::Registry, replication::throttle::Throttles};
+
+/// Connections that replication needs.
+pub struct ReplicationParts {
+    /// Connections to leaders.
+    pub links: Arc<dyn LeaderLinks>,
+    /// Requests to the controller.
+    pub controller: Arc<dyn ControllerLink>,
+    /// Runs the tasks.
+    pub runtime: Handle,
+}
+
+/// The leader that a replica follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Following {
+    /// The leader; [`NO_LEADER`] if there is none, or if this broker leads.
+    pub(crate) leader: NodeId,
+    /// The leader's epoch.
+    pub(crate) leader_epoch: LeaderEpoch,
+}
+
+impl Following {
+    /// The replica follows no leader.
+    pub(crate) const NONE: Self = Self { leader: NO_LEADER, leader_epoch: -1 };
+}
+
+/// Address and registration of a broker. If one of them changes, connections are replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Endpoint {
+    host: Arc<str>,
+    port: u16,
+    epoch: i64,
+}
+
+/// Leader and number of a fetcher.
+type FetcherId = (NodeId, u32);
+
+/// Longest wait for the fetchers' lock by a caller that can do without it.
+const LOCK_WAIT: Duration = Duration::from_millis(5);
+
+#[derive(Default)]
+struct Fetchers {
+    tasks: HashMap<FetcherId, Arc<FetcherDriver>>,
+    /// The fetcher of each partition.
+    assigned: HashMap<TopicPartitionId, FetcherId>,
+    endpoints: HashMap<NodeId, Endpoint>,
+    stopped: bool,
+    /// Fetchers per leader (`num.replica.fetchers`).
+    per_leader: u32,
+}
+
+/// The fetchers of this broker. Does nothing before [`start`](Self::start).
+pub(crate) struct Replication {
+    registry: Arc<Registry>,
+    throttles: Arc<Throttles>,
+    memory: Arc<FetcherMemory>,
+    parts: OnceLock<ReplicationParts>,
+    fetchers: Mutex<Fetchers>,
+}
+
+/// Chooses a fetcher as Kafka does, so that partitions spread in the same way.
+fn fetcher_of(name: &TopicPartition, per_leader: u32) -> u32 {
+    let hash = java_string_hash(&name.topic).wrapping_mul(31).wrapping_add(name.partition);
+    (hash & i32::MAX).unsigned_abs() % per_leader.max(1)
+}
+
+impl Replication {
+    pub(crate) fn new(registry: Arc<Registry>, throttles: Arc<Throttles>, metrics: &Metrics) -> Self {
+        let memory = Arc::new(FetcherMemory::default());
+        metrics.memory.add(MemoryPart::Followers.name(), &memory, FetcherMemory::used);
+        Self { registry, throttles, memory, parts: OnceLock::new(), fetchers: Mutex::default() }
+    }
+
+    /// Starts to follow leaders. No image may be applied meanwhile. Later calls change nothing.
+    pub(crate) fn start(&self, parts: ReplicationParts) {
+        if self.parts.set(parts).is_err() {
+            return;
+        }
+        self.fetchers.lock().per_leader = self.registry.config().replica_fetch.fetchers;
+        self.follow(self.followers(|_| true));
+    }
+
+    /// Returns the replicas that do not lead and that `wanted` picks, with their leaders.
+    fn followers(&self, wanted: impl Fn(&Replica) -> bool) -> Vec<(Arc<Replica>, Following)> {
+        let mut followers = Vec::new();
+        self.registry.each(|replica| {
+            let view = replica.view();
+            if !view.is_leader && !view.is_held && wanted(replica) {
+                let following = Following { leader: view.leader, leader_epoch: view.leader_epoch };
+                followers.push((Arc::clone(replica), following));
+            }
+        });
+        followers
+    }
+
+    /// Reconnects to brokers that changed in the image.
+    pub(crate) fn update_brokers(&self, image: &Image) {
+        let config = self.registry.config();
+        let listener = config.listeners.to_brokers.as_str();
+        let endpoints = image.brokers.values().filter_map(|broker| {
+            let endpoint = broker.listener(listener)?;
+            let host = Arc::clone(&endpoint.host);
+            let port = endpoint.port;
+            let epoch = broker.epoch;
+            Some((broker.id, Endpoint { host, port, epoch }))
+        });
+        let endpoints: HashMap<_, _> = endpoints.collect();
+        let mut fetchers = self.fetchers.lock();
+        for ((leader, _), task) in &fetchers.tasks {
+            if fetchers.endpoints.get(leader) != endpoints.get(leader) {
+                self.connect(task, endpoints.get(leader));
+            }
+        }
+        fetchers.endpoints = endpoints;
+    }
+
+    fn connect(&self, task: &FetcherDriver, endpoint: Option<&Endpoint>) {
+        let link = |parts: &ReplicationParts, endpoint: &Endpoint| {
+            parts.links.link(task.leader, &endpoint.host, endpoint.port)
+        };
+        task.set_link(self.parts.get().zip(endpoint).map(|(parts, endpoint)| link(parts, endpoint)));
+    }
+
+    /// Moves replicas to the fetchers of their new leaders.
+    pub(crate) fn follow(&self, changes: Vec<(Arc<Replica>, Following)>) {
+        let Some(parts) = self.parts.get() else { return };
+        if changes.is_empty() {
+            return;
+        }
+        let mut fetchers = self.fetchers.lock();
+        let fetchers = &mut *fetchers;
+        if fetchers.stopped {
+            return;
+        }
+        let mut touched: HashMap<FetcherId, Arc<FetcherDriver>> = HashMap::new();
+        for (replica, following) in changes {
+            let key = replica.id();
+            if let Some(id) = fetchers.assigned.remove(&key)
+                && let Some(task) = fetchers.tasks.get(&id)
+            {
+                task.core.lock().remove(&key);
+                touched.insert(id, Arc::clone(task));
+            }
+            if following.leader == NO_LEADER || replica.is_offline() {
+                continue;
+            }
+            let id = (following.leader, fetcher_of(&replica.name, fetchers.per_leader));
+            let count = fetchers.tasks.len();
+            let task = fetchers.tasks.entry(id).or_insert_with(|| {
+                self.memory.set_fetchers(count + 1);
+                let throttles = Arc::clone(&self.throttles);
+                let task =
+                    Arc::new(FetcherDriver::new(id.0, &self.registry, throttles, Arc::clone(&self.memory)));
+                self.connect(&task, fetchers.endpoints.get(&id.0));
+                task.start(&parts.runtime);
+                task
+            });
+            task.core.lock().assign(key, following.leader_epoch, replica.position());
+            touched.insert(id, Arc::clone(task));
+            fetchers.assigned.insert(key, id);
+        }
+        for (id, task) in touched {
+            if task.core.lock().is_empty() {
+                task.stop();
+                fetchers.tasks.remove(&id);
+            } else {
+                task.wake();
+            }
+        }
+        self.memory.set_fetchers(fetchers.tasks.len());
+    }
+
+    /// Tells a replica's fetcher that the log was changed from outside.
+    pub(crate) fn moved(&self, replica: &Replica) {
+        let position = replica.position();
+        let epoch = replica.view().leader_epoch;
+        let now = self.registry.clock.ticks();
+        let fetchers = self.fetchers.lock();
+        if let Some(task) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.tasks.get(id)) {
+            task.core.lock().stuck(&replica.id(), epoch, position, now);
+            task.wake();
+        }
+    }
+
+    /// Replaces the tasks that wait for the disk of this dir, so that their partitions in other dirs go on.
+    pub(crate) fn replace_fetchers_in(&self, dir: usize) {
+        // The holder of the lock may wait for the same disk. The next call then does the work.
+        if let Some((parts, fetchers)) = self.parts.get().zip(self.fetchers.try_lock()) {
+            fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &parts.runtime));
+        }
+    }
+
+    /// Returns a new connection to a broker, and the runtime for its requests.
+    pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderLink>, Handle)> {
+        let parts = self.parts.get()?;
+        let endpoint = self.fetchers.lock().endpoints.get(&node)?.clone();
+        Some((parts.links.link(node, &endpoint.host, endpoint.port), parts.runtime.clone()))
+    }
+
+    /// Changes the number of fetchers per leader. Partitions move to their new fetchers.
+    pub(crate) fn set_fetchers(&self, per_leader: u32) {
+        let assigned = {
+            let mut fetchers = self.fetchers.lock();
+            if fetchers.per_leader == per_leader || self.parts.get().is_none() {
+                return;
+            }
+            fetchers.per_leader = per_leader;
+            fetchers.assigned.clone()
+        };
+        let moves = |replica: &Replica| {
+            let number = fetcher_of(&replica.name, per_leader);
+            assigned.get(&replica.id()).is_some_and(|(_, before)| *before != number)
+        };
+        let moved = self.followers(moves);
+        tracing::info!(
+            "num.replica.fetchers is now {per_leader}; {} partitions move to other fetchers",
+            moved.len()
+        );
+        self.follow(moved);
+    }
+
+    /// Returns the largest lag of a replica behind its leader's high watermark, in records.
+    pub(crate) fn max_lag(&self) -> i64 {
+        self.fetchers.lock().tasks.values().map(|task| task.core.lock().max_lag()).fold(0, i64::max)
+    }
+
+    /// Returns each followed leader, with the time of its last response to any fetcher. Empty while the
+    /// fetchers are locked: the holder of the lock may wait for a disk, and the caller must not.
+    pub(crate) fn leader_responses(&self) -> HashMap<NodeId, Millis> {
+        let mut responses: HashMap<NodeId, Millis> = HashMap::new();
+        let Some(fetchers) = self.fetchers.try_lock_for(LOCK_WAIT) else { return responses };
+        for task in fetchers.tasks.values() {
+            if let Some(at) = task.core.lock().last_response() {
+                responses.entry(task.leader).and_modify(|last| *last = at.max(*last)).or_insert(at);
+            }
+        }
+        responses
+    }
+
+    /// Wakes the tasks, because the broker has registered.
+    pub(crate) fn wake(&self) {
+        self.fetchers.lock().tasks.values().for_each(|task| task.wake());
+    }
+
+    /// Ends all tasks.
+    pub(crate) fn stop(&self) {
+        let mut fetchers = self.fetchers.lock();
+        fetchers.stopped = true;
+        fetchers.assigned.clear();
+        for (_, task) in fetchers.tasks.drain() {
+            task.stop();
+        }
+    }
+}

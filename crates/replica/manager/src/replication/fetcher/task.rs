@@ -1,0 +1,396 @@
+//! The task of one fetcher: sends requests, passes responses to the replicas, and waits.
+
+mod appenders;
+mod out_of_range;
+
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicBool, Ordering},
+};
+
+use ottla_codec::messages::{FetchRequest, FetchResponse};
+use ottla_config::{AcksAllFsync, BrokerConfig};
+use ottla_replica_core::{
+    Event,
+    fetcher::{Core, Limits, Step, Verdict},
+};
+use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId, millis};
+use parking_lot::Mutex;
+use tokio::{runtime::Handle, sync::Notify};
+
+use self::appenders::{Append, Appenders};
+use super::{
+    link::{LeaderLink, LinkError},
+    memory::{FetcherMemory, HeldResponse},
+    message::{self, FetchedPartition},
+    truncation::{self, Correction},
+    turn::{Replaced, Turn},
+};
+use crate::{
+    DiskState, Replica, Ticket,
+    partition::append::follower::{FollowError, FromLeader, LeaderRef},
+    registry::Registry,
+    replication::throttle::Throttles,
+};
+
+/// Time in ms between two checks whether a disk hangs, while its sync is awaited.
+const SYNC_CHECK_MS: i64 = 500;
+
+/// One fetcher of one leader.
+pub(super) struct FetcherDriver {
+    pub(super) leader: NodeId,
+    pub(super) core: Mutex<Core>,
+    /// Weak, so that a waiting task does not keep log dirs locked.
+    registry: Weak<Registry>,
+    clock: Arc<dyn Clock>,
+    throttles: Arc<Throttles>,
+    memory: Arc<FetcherMemory>,
+    appenders: Mutex<Appenders>,
+    /// `None` while the leader's address is unknown.
+    link: Mutex<Option<Arc<dyn LeaderLink>>>,
+    /// Notified after changes of the core or the link.
+    changed: Notify,
+    stopped: AtomicBool,
+    turn: Mutex<Arc<Turn>>,
+}
+
+impl FetcherDriver {
+    pub(super) fn new(
+        leader: NodeId,
+        registry: &Arc<Registry>,
+        throttles: Arc<Throttles>,
+        memory: Arc<FetcherMemory>,
+    ) -> Self {
+        let config = registry.config();
+        let always = config.dirs.acks_all_fsync == AcksAllFsync::Always;
+        let core = Core::new(config.replica_fetch.backoff_ms.into()).syncing(always);
+        Self {
+            leader,
+            core: Mutex::new(core),
+            registry: Arc::downgrade(registry),
+            clock: Arc::clone(&registry.clock),
+            throttles,
+            memory,
+            appenders: Mutex::default(),
+            link: Mutex::new(None),
+            changed: Notify::new(),
+            stopped: AtomicBool::new(false),
+            turn: Mutex::new(Arc::new(Turn::new())),
+        }
+    }
+
+    /// Replaces the connection, because the leader has restarted or has another address.
+    pub(super) fn set_link(&self, link: Option<Arc<dyn LeaderLink>>) {
+        let before = std::mem::replace(&mut *self.link.lock(), link);
+        self.core.lock().reconnect();
+        if let Some(before) = before {
+            before.close();
+        }
+        self.changed.notify_one();
+    }
+
+    /// Reports a change of the core.
+    pub(super) fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    pub(super) fn stop(&self) {
+        self.stopped.store(true, Ordering::Release);
+        if let Some(link) = self.link.lock().take() {
+            link.close();
+        }
+        self.changed.notify_one();
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
+    /// Begins a new run of the task.
+    pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
+        let task = Arc::clone(self);
+        let turn = Arc::new(Turn::new());
+        *self.turn.lock() = Arc::clone(&turn);
+        let work = async move { task.run(&turn).await.unwrap_or_default() };
+        ottla_service::Task::start_on(runtime, "replica-fetcher", work).detach();
+    }
+
+    /// Begins a new run if the present one uses this log dir now.
+    pub(super) fn replace_if_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
+        if self.turn.lock().replace_if_in(dir) {
+            // The old run leaves the rest of its response unapplied.
+            self.core.lock().interrupted(self.clock.ticks());
+            self.start(runtime);
+        }
+        self.replace_appenders_in(dir, runtime);
+    }
+
+    /// Runs until stopped or replaced. Sends nothing before the broker is registered.
+    async fn run(self: &Arc<Self>, turn: &Turn) -> Result<(), Replaced> {
+        while !self.is_stopped() {
+            let Some(registry) = self.registry.upgrade() else { break };
+            let link = self.link.lock().clone();
+            let broker_epoch = registry.broker_epoch();
+            let (Some(link), Some(broker_epoch)) = (link, broker_epoch) else {
+                drop(registry);
+                self.changed.notified().await;
+                continue;
+            };
+            let now = self.clock.ticks();
+            match self.next_step(&registry, now) {
+                Step::Wait(until) => {
+                    drop(registry);
+                    self.wait(until.map(|until| until.since(now))).await;
+                }
+                Step::Locate(lost) => {
+                    drop(registry);
+                    self.locate(turn, &*link, &lost).await?;
+                }
+                Step::Sync(keys) => {
+                    let replicas = keys.into_iter().filter_map(|key| registry.by_id(key));
+                    let tickets = replicas
+                        .map(|replica| (Arc::downgrade(&replica), replica.id(), replica.sync_ticket()))
+                        .collect();
+                    drop(registry);
+                    self.await_syncs(tickets).await;
+                }
+                Step::Fetch(request) => {
+                    let request = message::fetch(&registry, broker_epoch, &request);
+                    drop(registry);
+                    self.fetch(turn, &*link, request).await?;
+                    self.start_appenders(&Handle::current());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn next_step(&self, registry: &Registry, now: Millis) -> Step {
+        let mut core = self.core.lock();
+        core.set_limits(self.limits(&registry.config()));
+        if self.throttles.follower.is_exceeded(now) {
+            core.throttle(now, |key| {
+                registry.by_id(*key).is_some_and(|replica| is_throttled(registry, &replica))
+            });
+        }
+        core.next(now)
+    }
+
+    fn limits(&self, config: &BrokerConfig) -> Limits {
+        let fetch = &config.replica_fetch;
+        Limits {
+            partition_bytes: usize::try_from(fetch.max_bytes).unwrap_or(0),
+            may_raise: !fetch.max_bytes_is_set,
+            response_bytes: usize::try_from(fetch.response_max_bytes).unwrap_or(0),
+            memory_bytes: self.memory.share(config),
+            appenders: appenders::most(&Handle::current()),
+        }
+    }
+
+    /// Waits until the core or the link changes, or `ms` have passed.
+    async fn wait(&self, ms: Option<i64>) {
+        let changed = self.changed.notified();
+        match ms {
+            // The caller asks the core again in both cases.
+            Some(ms) => drop(tokio::time::timeout(millis(ms), changed).await),
+            None => changed.await,
+        }
+    }
+
+    async fn await_syncs(&self, tickets: Vec<(Weak<Replica>, TopicPartitionId, Ticket)>) {
+        // The last ticket is done last, so the task wakes about once.
+        for (replica, key, ticket) in tickets.iter().rev() {
+            let hangs = || replica.upgrade().is_some_and(|replica| replica.place().dir.hangs());
+            while ticket.ready().is_none() && !hangs() {
+                drop(tokio::time::timeout(millis(SYNC_CHECK_MS), ticket.done()).await);
+            }
+            if ticket.ready() != Some(ErrorCode::NONE) {
+                self.core.lock().sync_failed(key, self.clock.ticks());
+            }
+        }
+    }
+
+    async fn fetch(&self, turn: &Turn, link: &dyn LeaderLink, request: FetchRequest) -> Result<(), Replaced> {
+        let response = self.response(link, link.fetch(request)).await;
+        let now = self.clock.ticks();
+        match response {
+            None => self.core.lock().interrupted(now),
+            Some(Ok(response)) => self.apply(turn, response, now)?,
+            Some(Err(error)) => {
+                tracing::debug!("Fetch from leader {}: {error}", self.leader);
+                self.core.lock().unanswered(now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for a response. `None` if the request was interrupted to fetch another partition.
+    async fn response<T>(
+        &self,
+        link: &dyn LeaderLink,
+        response: impl Future<Output = Result<T, LinkError>>,
+    ) -> Option<Result<T, LinkError>> {
+        let mut response = std::pin::pin!(response);
+        loop {
+            let now = self.clock.ticks();
+            let (at, left_out) = {
+                let mut core = self.core.lock();
+                (core.interrupt_at(now), core.is_left_out())
+            };
+            if self.is_stopped() || (left_out && at.is_some_and(|at| at <= now)) {
+                link.close();
+                return None;
+            }
+            tokio::select! {
+                biased;
+                response = &mut response => return Some(response),
+                () = self.wait(at.map(|at| at.since(now))) => {}
+            }
+        }
+    }
+
+    fn apply(&self, turn: &Turn, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
+        let Some(registry) = self.registry.upgrade() else { return Ok(()) };
+        let error = ErrorCode(response.error_code);
+        if !self.core.lock().answered(now, error, response.session_id) {
+            tracing::debug!("Fetch from leader {}: {error}", self.leader);
+            return Ok(());
+        }
+        let sizes = message::sizes(&response);
+        let held = self.memory.hold(sizes.iter().map(|(_, bytes)| bytes).sum());
+        let hands_over = self.core.lock().received(&sizes, |key| self.has_throttle(&registry, *key));
+        let mut moved = Vec::new();
+        let mut diverged = Vec::new();
+        for fetched in message::fetched_partitions(response) {
+            let Some(append) = self.accept(&registry, fetched, &held, now) else { continue };
+            if append.fetched.diverging.is_some() {
+                diverged.push(append);
+                continue;
+            }
+            if hands_over && append.has_only_records() {
+                self.hand_over(append);
+                continue;
+            }
+            self.append(turn, &append, now)?;
+            if append.moves_log_start()
+                && append.replica.disk_state() == DiskState::Answers
+                && !append.replica.is_offline()
+            {
+                moved.push((append.replica, append.sent.leader_epoch));
+            }
+        }
+        self.truncate(turn, diverged, now)?;
+        // The next request reports the new log starts. The leader relies on them, so they must be on disk.
+        for (replica, epoch) in moved {
+            let start = replica.view().log_start;
+            if turn.with(&replica, || replica.sync_log_start())? {
+                self.core.lock().log_start_synced(&replica.id(), epoch, start);
+            } else {
+                // After the pause, the leader answers for the partition again, and so the sync is repeated.
+                self.core.lock().pause(&replica.id(), false, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// True if this broker or the leader throttles a partition (KIP-73).
+    fn has_throttle(&self, registry: &Registry, key: TopicPartitionId) -> bool {
+        registry.by_id(key).is_some_and(|replica| {
+            is_throttled(registry, &replica)
+                || replica.settings.load().leader_throttled.contains(key.partition, self.leader)
+        })
+    }
+
+    /// Returns a partition of a response with its replica, unless the replica must not get it.
+    fn accept(
+        &self,
+        registry: &Registry,
+        fetched: FetchedPartition,
+        response: &Arc<HeldResponse>,
+        now: Millis,
+    ) -> Option<Append> {
+        let key = fetched.key;
+        let verdict = self.core.lock().check(&key, fetched.error, now);
+        if fetched.error != ErrorCode::NONE {
+            tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
+        }
+        let Verdict::Apply(sent) = verdict else { return None };
+        let replica = registry.by_id(key)?;
+        if !fetched.records.is_empty() && is_throttled(registry, &replica) {
+            self.throttles.follower.record(now, fetched.records.len());
+        }
+        Some(Append { replica, sent, fetched, response: Arc::clone(response) })
+    }
+
+    /// Passes a partition of a response to its replica, and reports the result to the core.
+    fn append(&self, turn: &Turn, append: &Append, now: Millis) -> Result<(), Replaced> {
+        let Append { replica, sent, fetched, response } = append;
+        let FetchedPartition { key, high_watermark, log_start, ref records, .. } = *fetched;
+        if replica.disk_state() == DiskState::Stalls {
+            self.core.lock().pause(&key, false, now);
+            return Ok(());
+        }
+        let offset = sent.offset;
+        let epoch = sent.leader_epoch;
+        let frame = &response.frame;
+        let leader = LeaderRef { node: self.leader, epoch };
+        let sent = FromLeader { leader, offset, records, high_watermark, log_start, frame };
+        match turn.with(replica, || replica.append_as_follower(&sent))? {
+            Ok(position) => {
+                let mut core = self.core.lock();
+                core.progressed(&key, epoch, position);
+                core.set_lag(&key, (high_watermark - position.log_end).max(0));
+            }
+            Err(error) => self.handle_error(replica, epoch, &error, now),
+        }
+        Ok(())
+    }
+
+    /// Truncates the logs that diverge from the leader's, and reports the results to the core.
+    fn truncate(&self, turn: &Turn, mut diverged: Vec<Append>, now: Millis) -> Result<(), Replaced> {
+        for stalled in diverged.extract_if(.., |one| one.replica.disk_state() == DiskState::Stalls) {
+            self.core.lock().pause(&stalled.fetched.key, false, now);
+        }
+        let wanted = diverged.iter().filter_map(|Append { replica, sent, fetched, .. }| {
+            let leader = LeaderRef { node: self.leader, epoch: sent.leader_epoch };
+            Some(Correction { replica, leader, event: Event::Diverged(fetched.diverging?) })
+        });
+        let results = truncation::apply(turn, wanted.collect())?;
+        for (Append { replica, sent, fetched, .. }, result) in diverged.iter().zip(results) {
+            let epoch = sent.leader_epoch;
+            match result {
+                Ok(position) => {
+                    let mut core = self.core.lock();
+                    if core.corrected(&fetched.key, sent, position, now) {
+                        core.set_lag(&fetched.key, (fetched.high_watermark - position.log_end).max(0));
+                    }
+                }
+                Err(error) => self.handle_error(replica, epoch, &error, now),
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_error(&self, replica: &Replica, epoch: LeaderEpoch, error: &FollowError, now: Millis) {
+        let key = replica.id();
+        match error {
+            FollowError::Offline => return self.core.lock().failed(&key),
+            // A fetch from the new log end would acknowledge the records.
+            FollowError::Unsynced => return self.core.lock().pause(&key, false, now),
+            // The log dir reports a full disk itself.
+            FollowError::OutOfDate | FollowError::DiskFull => {}
+            FollowError::Refused(_) | FollowError::Fault(_) => tracing::error!(
+                "{}: the records that leader {} sent in epoch {epoch} are not appended: {error}",
+                replica.name,
+                self.leader
+            ),
+        }
+        let position = replica.position();
+        self.core.lock().stuck(&key, epoch, position, now);
+    }
+}
+
+/// True if this broker's replica is throttled as a follower (KIP-73).
+fn is_throttled(registry: &Registry, replica: &Replica) -> bool {
+    replica.settings.load().follower_throttled.contains(replica.name.partition, registry.node)
+}

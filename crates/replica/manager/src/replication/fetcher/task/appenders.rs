@@ -1,0 +1,125 @@
+//! Jobs that check and append the partitions of a large response side by side (docs/adr/0055).
+
+use std::{collections::VecDeque, sync::Arc};
+
+use ottla_net::blocking::TimeSlice;
+use ottla_replica_core::fetcher::PartitionFetch;
+use ottla_service::{spawn_job_on, yield_now};
+use ottla_types::TopicPartitionId;
+use tokio::runtime::Handle;
+
+use super::FetcherDriver;
+use crate::{
+    Replica,
+    replication::fetcher::{memory::HeldResponse, message::FetchedPartition, turn::Turn},
+};
+
+/// One partition of a response, which the core has accepted.
+pub(super) struct Append {
+    pub(super) replica: Arc<Replica>,
+    /// The request that `fetched` answers.
+    pub(super) sent: PartitionFetch,
+    pub(super) fetched: FetchedPartition,
+    pub(super) response: Arc<HeldResponse>,
+}
+
+impl Append {
+    /// True if the replica's log start is higher than the request has reported.
+    pub(super) fn moves_log_start(&self) -> bool {
+        self.replica.view().log_start > self.sent.log_start
+    }
+
+    /// True if there are records, and no log start must be synced after them.
+    pub(super) fn has_only_records(&self) -> bool {
+        !self.fetched.records.is_empty()
+            && self.fetched.log_start <= self.sent.log_start
+            && !self.moves_log_start()
+    }
+}
+
+/// The partitions that wait for a job, and the jobs. There is no job while there is no work.
+#[derive(Default)]
+pub(super) struct Appenders {
+    /// Has at most the partitions of two responses.
+    queue: VecDeque<Append>,
+    running: Vec<Appender>,
+}
+
+struct Appender {
+    turn: Arc<Turn>,
+    /// The partition that the job has taken last.
+    partition: Option<TopicPartitionId>,
+}
+
+/// Returns the maximum number of jobs of one fetcher. One worker stays free for the sockets.
+pub(super) fn most(runtime: &Handle) -> usize {
+    runtime.metrics().num_workers().saturating_sub(1).max(1)
+}
+
+impl FetcherDriver {
+    /// Leaves a partition to the jobs. [`start_appenders`](Self::start_appenders) must follow.
+    pub(super) fn hand_over(&self, append: Append) {
+        let is_awaited = self.core.lock().hand_over(&append.fetched.key, append.sent.leader_epoch);
+        let queue = &mut self.appenders.lock().queue;
+        if is_awaited { queue.push_front(append) } else { queue.push_back(append) }
+    }
+
+    /// Starts jobs for the waiting partitions.
+    pub(super) fn start_appenders(self: &Arc<Self>, runtime: &Handle) {
+        let mut appenders = self.appenders.lock();
+        let missing = most(runtime).saturating_sub(appenders.running.len()).min(appenders.queue.len());
+        let turns: Vec<_> = std::iter::repeat_with(|| Arc::new(Turn::new())).take(missing).collect();
+        appenders
+            .running
+            .extend(turns.iter().map(|turn| Appender { turn: Arc::clone(turn), partition: None }));
+        drop(appenders);
+        for turn in turns {
+            let driver = Arc::clone(self);
+            spawn_job_on(runtime, async move { driver.run_appender(&turn).await });
+        }
+    }
+
+    /// Gives up the jobs that use this log dir now, and pauses their partitions. New jobs do the rest.
+    pub(super) fn replace_appenders_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
+        let is_stuck = |appender: &mut Appender| appender.turn.replace_if_in(dir);
+        let stuck: Vec<_> = self.appenders.lock().running.extract_if(.., is_stuck).collect();
+        for key in stuck.into_iter().filter_map(|appender| appender.partition) {
+            self.core.lock().pause(&key, false, self.clock.ticks());
+            self.wake();
+        }
+        self.start_appenders(runtime);
+    }
+
+    async fn run_appender(&self, turn: &Arc<Turn>) {
+        let mut slice = TimeSlice::begin();
+        while let Some(append) = self.next_append(turn) {
+            if self.append(turn, &append, self.clock.ticks()).is_err() {
+                return;
+            }
+            drop(append);
+            let is_awaited = self.core.lock().awaits_appends();
+            if is_awaited {
+                slice.yield_if_over().await;
+            } else {
+                self.wake();
+                // Tokio runs a woken task on this worker, and only after this job has yielded.
+                yield_now().await;
+            }
+        }
+    }
+
+    /// Returns the next partition for a job. The job must end after `None`.
+    fn next_append(&self, turn: &Arc<Turn>) -> Option<Append> {
+        let mut appenders = self.appenders.lock();
+        if self.is_stopped() {
+            appenders.queue.clear();
+        }
+        let at = appenders.running.iter().position(|appender| Arc::ptr_eq(&appender.turn, turn))?;
+        let next = appenders.queue.pop_front();
+        match &next {
+            Some(append) => appenders.running[at].partition = Some(append.fetched.key),
+            None => drop(appenders.running.swap_remove(at)),
+        }
+        next
+    }
+}

@@ -1,0 +1,187 @@
+//! Brings replicas whose next records the leader lacks into the range of the leader's log.
+
+use std::{sync::Arc, task::Poll};
+
+use ottla_codec::messages::ListOffsetsResponse;
+use ottla_replica_core::{Event, fetcher::Position};
+use ottla_storage_core::RemoteHead;
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, TopicPartitionId};
+
+use super::FetcherDriver;
+use crate::{
+    Replica,
+    partition::append::follower::{FollowError, LeaderRef},
+    replication::fetcher::{
+        link::{LeaderLink, LinkError},
+        message,
+        truncation::{self, Correction},
+        turn::{Replaced, Turn},
+    },
+};
+
+/// A partition to locate.
+struct Lost {
+    name: TopicPartition,
+    leader_epoch: LeaderEpoch,
+    /// True if the leader may have remote records. They stay when a topic loses its settings for tiering.
+    may_be_remote: bool,
+    /// True if the follower skips all records that are copied, also those on the leader's disk (KIP-1023).
+    skips_copied: bool,
+}
+
+/// The range of a leader's log.
+struct Range {
+    start: Offset,
+    end: Offset,
+    /// An offset up to which remote storage has the records, and the epoch of the last one.
+    remote_end: Option<(Offset, LeaderEpoch)>,
+}
+
+impl FetcherDriver {
+    /// Requests the range of the leader's logs, and brings the replicas' logs into it.
+    pub(super) async fn locate(
+        &self,
+        turn: &Turn,
+        link: &dyn LeaderLink,
+        keys: &[(TopicPartitionId, LeaderEpoch)],
+    ) -> Result<(), Replaced> {
+        let Some((node, lost)) = self.lost(keys) else { return Ok(()) };
+        let ranges = ranges(link, node, &lost).await;
+        let Some(registry) = self.registry.upgrade() else { return Ok(()) };
+        let now = self.clock.ticks();
+        let ranges = match ranges {
+            Ok(ranges) => ranges,
+            Err(error) => {
+                tracing::debug!("Offsets from leader {}: {error}", self.leader);
+                self.core.lock().unanswered(now);
+                return Ok(());
+            }
+        };
+        let mut known = Vec::new();
+        for (Lost { name, leader_epoch: epoch, .. }, range) in lost.into_iter().zip(ranges) {
+            let Some(replica) = registry.by_name(&name) else { continue };
+            match range {
+                Some(range) => known.push((replica, LeaderRef { node: self.leader, epoch }, range)),
+                None => self.core.lock().pause(&replica.id(), true, now),
+            }
+        }
+        self.enter_ranges(turn, &known, now)
+    }
+
+    /// Brings the logs into their leader's ranges, and reports the results to the core.
+    fn enter_ranges(
+        &self,
+        turn: &Turn,
+        known: &[(Arc<Replica>, LeaderRef, Range)],
+        now: Millis,
+    ) -> Result<(), Replaced> {
+        let wanted = known.iter().map(|(replica, leader, range)| Correction {
+            replica,
+            leader: *leader,
+            event: Event::OutOfRange { leader_start: range.start, leader_end: range.end },
+        });
+        let results = truncation::apply(turn, wanted.collect())?;
+        for ((replica, leader, range), result) in known.iter().zip(results) {
+            let key = replica.id();
+            match turn.with(replica, || skip_remote(replica, turn, *leader, range, result?))? {
+                Ok(Some(position)) => self.core.lock().located(&key, leader.epoch, position, now),
+                Ok(None) => self.core.lock().pause(&key, true, now),
+                Err(FollowError::Offline) => self.core.lock().failed(&key),
+                Err(_) => self.core.lock().pause(&key, false, now),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns this broker's id, and the partitions that it still has.
+    fn lost(&self, keys: &[(TopicPartitionId, LeaderEpoch)]) -> Option<(NodeId, Vec<Lost>)> {
+        let registry = self.registry.upgrade()?;
+        let mut lost = Vec::new();
+        for &(key, leader_epoch) in keys {
+            let Some(replica) = registry.by_id(key) else {
+                self.core.lock().failed(&key);
+                continue;
+            };
+            let view = replica.view();
+            let is_tiered = replica.tiering().is_some();
+            let is_empty = view.log_start == view.log_end;
+            let skips_copied = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
+            let may_be_remote = is_tiered || replica.remote().is_some();
+            lost.push(Lost { name: replica.name.clone(), leader_epoch, may_be_remote, skips_copied });
+        }
+        Some((registry.node, lost))
+    }
+}
+
+/// Asks the leader for the range of each partition. A range is `None` if the leader has answered with an
+/// error.
+async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Vec<Option<Range>>, LinkError> {
+    let ask = async |timestamp: &(dyn Fn(&Lost) -> Option<i64> + Sync)| {
+        let wanted: Vec<_> =
+            lost.iter().filter_map(|one| Some((&one.name, one.leader_epoch, timestamp(one)?))).collect();
+        match wanted.is_empty() {
+            true => Ok(ListOffsetsResponse::default()),
+            false => link.list_offsets(message::list_offsets(node, &wanted)).await,
+        }
+    };
+    let ends = ask(&|_| Some(message::LATEST)).await?;
+    let locals = ask(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
+    // In this order, retention between both answers does not look like remote records.
+    let starts = ask(&|_| Some(message::EARLIEST)).await?;
+    let uncopied = ask(&|one| one.skips_copied.then_some(message::FIRST_UNCOPIED)).await?;
+    let mut ranges = Vec::new();
+    for one in lost {
+        let [start, end, local, uncopied] =
+            [&starts, &ends, &locals, &uncopied].map(|response| message::offset_of(response, &one.name));
+        let mut range = start.zip(end).map(|((start, _), (end, _))| Range { start, end, remote_end: None });
+        if let Some(known) = &mut range
+            && one.may_be_remote
+        {
+            match local.max(uncopied) {
+                Some((offset, _)) if offset <= known.start => {}
+                Some((offset, epoch)) => match epoch_before(link, node, one, offset, epoch).await? {
+                    Some(epoch) => known.remote_end = Some((offset, epoch)),
+                    None => range = None,
+                },
+                None => range = None,
+            }
+        }
+        ranges.push(range);
+    }
+    Ok(ranges)
+}
+
+/// Asks the leader for the epoch of the record before `offset`. `epoch` is the one at `offset`.
+async fn epoch_before(
+    link: &dyn LeaderLink,
+    node: NodeId,
+    lost: &Lost,
+    offset: Offset,
+    epoch: LeaderEpoch,
+) -> Result<Option<LeaderEpoch>, LinkError> {
+    if epoch <= 0 {
+        return Ok((epoch == 0).then_some(0));
+    }
+    let request = message::end_of_epoch(node, &lost.name, lost.leader_epoch, epoch - 1);
+    let previous = message::epoch_end(&link.end_of_epoch(request).await?);
+    Ok(previous.map(|previous| if previous.end_offset >= offset { previous.epoch } else { epoch }))
+}
+
+/// Lets the log continue after the leader's remote records, if it ends at a `position` among them.
+/// Returns `None` while it waits for remote storage.
+fn skip_remote(
+    replica: &Replica,
+    turn: &Turn,
+    leader: LeaderRef,
+    range: &Range,
+    position: Position,
+) -> Result<Option<Position>, FollowError> {
+    let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
+        return Ok(Some(position));
+    };
+    let Some(Poll::Ready(Ok(head))) = replica.remote().map(|remote| remote.head(replica, end, epoch)) else {
+        return Ok(None);
+    };
+    let head = RemoteHead { log_start: range.start, local_start: end, ..head };
+    replica.correct(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced()).map(Some)
+}

@@ -1,0 +1,41 @@
+//! Truncates or clears many logs at the same time, so that they share their waits for the disk (ADR 0051).
+
+use std::collections::BTreeMap;
+
+use ottla_net::blocking::block_in_place;
+use ottla_replica_core::{Event, fetcher::Position};
+use ottla_storage::in_parallel;
+
+use super::turn::{Replaced, Turn};
+use crate::{
+    Replica,
+    partition::append::follower::{FollowError, LeaderRef},
+};
+
+/// A change of a log that its leader's response requires.
+pub(super) struct Correction<'a> {
+    pub(super) replica: &'a Replica,
+    pub(super) leader: LeaderRef,
+    pub(super) event: Event,
+}
+
+/// Applies the corrections, one log dir after the other. Returns the new positions in the same order.
+pub(super) fn apply(
+    turn: &Turn,
+    corrections: Vec<Correction<'_>>,
+) -> Result<Vec<Result<Position, FollowError>>, Replaced> {
+    let mut by_dir: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+    for (place, correction) in corrections.into_iter().enumerate() {
+        by_dir.entry(correction.replica.place().dir.number).or_default().push((place, correction));
+    }
+    let mut results = BTreeMap::new();
+    for in_dir in by_dir.into_values() {
+        let first = in_dir[0].1.replica;
+        let threads = first.place().dir.storage.max_threads();
+        let correct = |(place, Correction { replica, leader, event })| {
+            (place, replica.correct(leader, event, &|| turn.is_replaced()))
+        };
+        results.extend(turn.with(first, || block_in_place(|| in_parallel(in_dir, threads, correct)))?);
+    }
+    Ok(results.into_values().collect())
+}

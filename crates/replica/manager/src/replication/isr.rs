@@ -1,0 +1,211 @@
+//! In-sync replica sets that this broker's leaders propose to the controller (AlterPartition, KIP-497).
+//!
+//! One request at a time carries all proposals. [`InSync`] stores only which partitions have a proposal. It
+//! reads the proposals when it writes the request, because they may have changed.
+
+mod leaders;
+
+use std::{
+    collections::HashSet,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use ottla_codec::messages::AlterPartitionResponse;
+use ottla_metrics::Metrics;
+use ottla_replica_core::{
+    Event, IsrAnswer, IsrOutcome, IsrProposal,
+    requests::{self, Proposals},
+};
+use ottla_service::{Task, spawn_job};
+use ottla_types::{ErrorCode, FirstFew, Millis, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::{runtime::Handle, sync::Notify};
+
+use self::leaders::Followed;
+use crate::{ControllerLink, DiskState, Replica, log_dirs::Dir, registry::Registry};
+
+/// Wait before a retry, as in Kafka.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// Leaders with followers, and their proposals.
+pub(crate) struct InSync {
+    registry: Arc<Registry>,
+    pub(crate) metrics: Arc<Metrics>,
+    leaders: Followed<Replica>,
+    proposals: Arc<Mutex<HashSet<TopicPartitionId>>>,
+    /// Wakes the task when there is something to send.
+    signal: Arc<Notify>,
+    task: OnceLock<Task>,
+}
+
+impl InSync {
+    pub(crate) fn new(registry: Arc<Registry>, metrics: Arc<Metrics>) -> Self {
+        let (leaders, proposals, signal) = Default::default();
+        Self { registry, metrics, leaders, proposals, signal, task: OnceLock::new() }
+    }
+
+    /// Starts the task that sends proposals to the controller.
+    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerLink>) {
+        let work = run(Arc::downgrade(self), Arc::clone(&self.signal), controller);
+        self.task.get_or_init(|| Task::start_on(runtime, "isr-changes", work));
+    }
+
+    /// Ends the task.
+    pub(crate) fn stop(&self) {
+        self.task.get().inspect(|task| task.stop());
+    }
+
+    /// Wakes the task, because the broker has registered.
+    pub(crate) fn wake(&self) {
+        self.signal.notify_one();
+    }
+
+    /// Adds a replica that leads and has followers.
+    pub(crate) fn add_leader(&self, replica: &Arc<Replica>) {
+        self.leaders.add(replica.id(), replica);
+    }
+
+    /// Returns the leaders that other brokers follow.
+    pub(crate) fn leaders(&self) -> Vec<Arc<Replica>> {
+        self.leaders.retain(|replica| replica.view().is_leader)
+    }
+
+    /// Reports that a leader has a proposal.
+    pub(crate) fn propose(&self, id: TopicPartitionId) {
+        self.proposals.lock().insert(id);
+        self.signal.notify_one();
+    }
+
+    /// Lets the leaders in a dir propose smaller in-sync sets if followers lag.
+    pub(crate) fn check_lag(&self, dir: &Dir, now: Millis) {
+        if !self.proposals.lock().is_empty() {
+            // Proposals of a stalled disk were left for later.
+            self.signal.notify_one();
+        }
+        for replica in self.leaders().into_iter().filter(|replica| replica.place().dir.number == dir.number) {
+            // The contents of a failed dir are unknown, so the controller decides who is in sync.
+            if !replica.is_offline() && replica.on_deadline(now) {
+                self.propose(replica.id());
+            }
+        }
+    }
+
+    /// Removes and returns the proposals that still wait for an answer.
+    pub(crate) fn take(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
+        let waiting = std::mem::take(&mut *self.proposals.lock());
+        waiting.into_iter().filter_map(|id| Some((id, self.sendable(id)?))).collect()
+    }
+
+    /// Returns a leader's proposal. If it needs a sync, starts that and leaves the proposal for later.
+    fn sendable(&self, id: TopicPartitionId) -> Option<IsrProposal> {
+        let replica = self.unlocked(id)?;
+        let (proposal, awaited) = replica
+            .with(|owned| Some((owned.partition.pending_isr()?.clone(), owned.partition.awaited_sync())))?;
+        if awaited.is_none_or(|end| end <= replica.place().reader.recovery_point()) {
+            return Some(proposal);
+        }
+        let ticket = replica.sync_ticket();
+        let proposals = Arc::clone(&self.proposals);
+        let signal = Arc::clone(&self.signal);
+        spawn_job(async move {
+            let is_synced = ticket.done().await == ErrorCode::NONE;
+            proposals.lock().insert(id);
+            // After a failure, the next check for lag tries again.
+            if is_synced {
+                signal.notify_one();
+            }
+        });
+        None
+    }
+
+    /// Returns a replica, unless a stalled disk keeps it locked. Its proposal then waits, so that others need
+    /// not.
+    fn unlocked(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
+        let replica = self.registry.by_id(id)?;
+        if replica.with_unless(DiskState::Stalls, |_| ()).is_none() {
+            self.proposals.lock().insert(id);
+            return None;
+        }
+        Some(replica)
+    }
+
+    /// Passes the controller's answers to the leaders. Logs one line for all changes, and one for all
+    /// refusals.
+    pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrAnswer)>) {
+        let mut changed = FirstFew::default();
+        let mut refused = FirstFew::default();
+        for (id, asked, answer) in answers {
+            let Some(replica) = self.unlocked(id) else { continue };
+            match &answer {
+                // The leader has only reported a sync, or the end of its recovery. All partitions may do
+                // that.
+                IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
+                IsrAnswer::Decided { isr, .. } => {
+                    changed.push(format_args!("{} {isr:?}", replica.name));
+                    let has_shrunk = asked.isr.len() < asked.members_before;
+                    if has_shrunk { &self.metrics.isr_shrinks } else { &self.metrics.isr_expands }.add(1);
+                }
+                IsrAnswer::Refused => refused.push(format_args!("{} {:?}", replica.name, asked.isr)),
+            }
+            replica.on(Event::IsrAnswered { asked, answer });
+        }
+        if changed.count() > 0 {
+            tracing::info!("The in-sync replicas are now: {changed}");
+        }
+        if refused.count() > 0 {
+            tracing::info!("The controller refused these in-sync replicas: {refused}");
+        }
+    }
+
+    /// Processes a response. True if the next request must wait, because a proposal was refused or must be
+    /// repeated.
+    fn finish(&self, proposals: Proposals, response: Result<AlterPartitionResponse, ErrorCode>) -> bool {
+        let response =
+            response.unwrap_or_else(|error| AlterPartitionResponse::default().with_error_code(error.0));
+        if response.error_code != 0 {
+            tracing::debug!("AlterPartition failed: {}", ErrorCode(response.error_code));
+        }
+        let mut pause = false;
+        let mut answers = Vec::new();
+        for (id, asked, outcome) in requests::isr_outcomes(proposals, &response) {
+            pause |= outcome.needs_pause();
+            match outcome {
+                IsrOutcome::Answered(answer) => answers.push((id, asked, answer)),
+                IsrOutcome::Retry => {
+                    self.proposals.lock().insert(id);
+                }
+                IsrOutcome::Dropped(error) => {
+                    tracing::debug!("The in-sync set of {id:?} is not proposed again: {error}");
+                }
+            }
+        }
+        self.answered(answers);
+        pause
+    }
+}
+
+/// Sends proposals until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
+async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
+    loop {
+        let Some(strong) = in_sync.upgrade() else { return };
+        let node = strong.registry.node;
+        let broker_epoch = strong.registry.broker_epoch();
+        let proposals: Proposals =
+            broker_epoch.map(|_| strong.take().into_iter().collect()).unwrap_or_default();
+        drop(strong);
+        let broker_epoch = if proposals.is_empty() { None } else { broker_epoch };
+        let Some(broker_epoch) = broker_epoch else {
+            signal.notified().await;
+            continue;
+        };
+        let response =
+            controller.alter_partition(requests::alter_partition(node, broker_epoch, &proposals)).await;
+        let Some(strong) = in_sync.upgrade() else { return };
+        let pause = strong.finish(proposals, response);
+        drop(strong);
+        if pause {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
