@@ -10,9 +10,8 @@ use ottla_tiered_core::{RemoteSegment, Segments};
 use tracing::info;
 
 use crate::{
-    expiry::describe,
     metadata::NOT_READY,
-    shared::JobContext,
+    shared::{JobContext, describe},
     verify::{VerifyError, verify},
 };
 

@@ -52,7 +52,7 @@ pub(crate) enum Purpose {
 /// The reason with the remedy.
 pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose) -> Result<(), String> {
     let generation = leadership.run(leadership.shared.owner.confirm()).await?;
-    leadership.shared.probe.pass(leadership).await?;
+    probe_store(leadership).await?;
     leadership.run(Box::pin(descriptions::ensure(&leadership.shared, leadership.replica.id().topic))).await?;
     let Some((source, segment)) = block_in_place(|| prepare(leadership, base, purpose))? else {
         return Ok(());
@@ -93,6 +93,14 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     let ms = shared.clock.ticks().since(began);
     info!("Copied offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
     Ok(())
+}
+
+/// Tests the store if an earlier upload has failed.
+async fn probe_store(leadership: &Leadership) -> Result<(), String> {
+    let shared = &leadership.shared;
+    let _turn = leadership.run(shared.probe.turn()).await?;
+    // The probe outlasts the leadership, so that its object is deleted.
+    shared.probe.pass(&shared.bucket, shared.replicas.node(), shared.stopped()).await
 }
 
 /// Returns the segment at `base` and the facts about its copy. `None` if it is not the next one. May wait for

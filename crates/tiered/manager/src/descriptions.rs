@@ -3,14 +3,11 @@
 //! Each leader makes sure that a description exists before it copies. Only the topic's first leader updates
 //! the description, because the defaults of brokers may differ.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
-use ottla_config::{BrokerConfig, kept};
+use ottla_config::kept;
 use ottla_metadata::{Image, Topic};
 use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
@@ -19,11 +16,13 @@ use ottla_tiered_core::{
     scan::MARKER,
 };
 use ottla_types::{Millis, NO_LEADER, TopicId, WarnEachMinute, millis};
-use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::{guards, shared::JobContext};
+use crate::{
+    guards,
+    shared::{Inputs, JobContext},
+};
 
 /// Time in ms for which a stored description is trusted. Then it is read back.
 const READ_BACK_MS: i64 = 3_600_000;
@@ -70,19 +69,6 @@ pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeSet<TopicId>, BucketEr
         }
         Ok(topics)
     })
-}
-
-/// The topics whose descriptions this broker has checked, with the monotonic time of each check.
-#[derive(Default)]
-pub(crate) struct Descriptions(Mutex<HashMap<TopicId, (Inputs, Millis)>>);
-
-/// The facts behind a description, in a form that is cheap to compare.
-struct Inputs {
-    config: Arc<BrokerConfig>,
-    own: Arc<ottla_config::Overrides>,
-    partitions: i32,
-    replicas: i16,
-    is_first_leader: bool,
 }
 
 impl Inputs {

@@ -20,7 +20,6 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-pub(crate) use self::tracked::Measured;
 use self::tracked::{JobKind, Stage, Tracked, Work};
 use crate::{
     copy, expiry,

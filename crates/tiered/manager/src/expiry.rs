@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use crate::{
     abandoned,
     metadata::NOT_READY,
-    shared::{JobContext, Leadership, NO_DISK, local},
+    shared::{JobContext, Leadership, NO_DISK, describe, local},
 };
 
 /// Applies a rule of the sweep for the leader of `leader_epoch`.
@@ -136,12 +136,6 @@ async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result
     written
         .map(|it| it.modified)
         .ok_or_else(|| format!("the new object {marker} is missing. Check the store"))
-}
-
-/// Returns the offsets and the partition of a segment, for the log.
-pub(crate) fn describe(segment: &RemoteSegment) -> String {
-    let RemoteSegment { topic, partition, offsets, .. } = segment;
-    format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition)
 }
 
 /// Deletes the objects of segments whose deletion is announced, and reports the end. `why` is for the log.

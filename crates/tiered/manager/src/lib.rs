@@ -64,8 +64,12 @@ pub use self::{
     repair::compacted::{CompactedBackups, Refill},
 };
 use self::{
-    metadata::MetadataLog, offload::Offloads, owner::Owner, probe::Probe, quota::Quota, reader::Reader,
-    shared::JobContext,
+    metadata::MetadataLog,
+    owner::{Owner, RoundParts},
+    probe::Probe,
+    quota::Quota,
+    reader::Reader,
+    shared::{Descriptions, JobContext, offloads::Offloads},
 };
 
 /// Parts of the broker that tiered storage needs.
@@ -136,7 +140,7 @@ impl Tiering {
             random: Mutex::new(random),
             copy_quota: Quota::default(),
             probe: Probe::new(),
-            descriptions: descriptions::Descriptions::default(),
+            descriptions: Descriptions::default(),
             progress: Mutex::default(),
             scrubs: Default::default(),
             markers: Mutex::default(),
@@ -239,9 +243,11 @@ async fn run_as_owner(shared: Arc<JobContext>) {
         info!("This cluster is a restore drill. It reads {}, and never writes there", shared.bucket);
         return shared.stopped().await;
     }
+    let JobContext { owner, bucket, image, metadata, replicas, counts, clock, .. } = &*shared;
+    let parts = RoundParts { owner, bucket, image, metadata, replicas, counts, clock: &**clock };
     tokio::select! {
         () = shared.stopped() => {}
-        () = owner::run(&shared) => {}
+        () = owner::run(&parts, shared.random()) => {}
         () = descriptions::run(&shared) => {}
         () = offload::run(&shared) => {}
     }

@@ -6,54 +6,18 @@
 use std::{collections::HashMap, mem, sync::Arc};
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
-use ottla_storage_core::Lineage;
-use ottla_tiered_core::{RemoteSegment, SegmentId, Segments};
-use ottla_types::{Millis, Offset, TopicPartitionId, WarnEachMinute, millis};
-use parking_lot::Mutex;
-use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
-};
+use ottla_tiered_core::RemoteSegment;
+use ottla_types::{Millis, TopicPartitionId, WarnEachMinute, millis};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::{shared::JobContext, verify::verify};
+use crate::{
+    shared::{JobContext, offloads::VALID_MS},
+    verify::verify,
+};
 
-/// Maximum number of a partition's segments in one request for a check. The next request has the others.
-const MAX_SEGMENTS: usize = 32;
 /// Number of partitions that are checked at a time. Others wait.
 const PARALLEL_CHECKS: usize = 16;
-/// Time in ms for which a check counts. A replica that offloads later needs another one.
-const VALID_MS: i64 = 60_000;
-
-/// The segments that replicas want to offload, and those that they may.
-#[derive(Default)]
-pub(crate) struct Offloads {
-    wanted: Mutex<HashMap<TopicPartitionId, Vec<Arc<RemoteSegment>>>>,
-    /// The monotonic times of successful checks.
-    verified: Mutex<HashMap<SegmentId, Millis>>,
-    has_work: Notify,
-}
-
-impl Offloads {
-    /// Returns the offset up to which verified segments have all local records of the log. Requests a check
-    /// of the other segments before `wanted`.
-    pub(crate) fn verified_end(
-        &self,
-        segments: &Segments,
-        log: &Lineage,
-        wanted: Offset,
-        now: Millis,
-    ) -> Offset {
-        let verified = self.verified.lock();
-        let is_verified = |id| verified.get(&id).is_some_and(|at| now.since(*at) < VALID_MS);
-        let (end, unverified) = segments.verified_end(log, wanted, &is_verified, MAX_SEGMENTS);
-        if let Some(partition) = unverified.first().map(|first| first.partition) {
-            self.wanted.lock().insert(partition, unverified);
-            self.has_work.notify_one();
-        }
-        end
-    }
-}
 
 /// Checks the wanted segments, and lets retention run again. Never returns.
 pub(crate) async fn run(shared: &JobContext) {

@@ -28,7 +28,7 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::rounds::run;
+pub(crate) use self::rounds::{RoundParts, run};
 pub use self::{directory::read_claims, takeover::Takeover};
 
 /// Longest wait for a verdict. Then the confirmation fails.

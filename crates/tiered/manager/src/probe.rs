@@ -5,10 +5,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
+use ottla_bucket::Bucket;
+use ottla_types::NodeId;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::debug;
-
-use crate::shared::{JobContext, Leadership};
 
 /// Content of the probe's object.
 const TEXT: &[u8] = b"Ottla has tried this store after a failed copy. The object can be deleted.\n";
@@ -32,18 +32,26 @@ impl Probe {
         self.is_needed.store(true, Ordering::Relaxed);
     }
 
-    /// Tries the store if an upload has failed since the last successful probe.
+    /// Waits until no other probe runs. The caller keeps the result during [`pass`](Self::pass).
+    pub(crate) async fn turn(&self) -> Result<SemaphorePermit<'_>, String> {
+        self.turn.acquire().await.map_err(|error| error.to_string())
+    }
+
+    /// Tries the store if an upload has failed since the last successful probe. Gives up when `stopped`
+    /// completes.
     ///
     /// # Errors
     /// The reason with the remedy.
-    pub(crate) async fn pass(&self, leadership: &Leadership) -> Result<(), String> {
-        let _turn =
-            leadership.run(async { self.turn.acquire().await.map_err(|error| error.to_string()) }).await?;
+    pub(crate) async fn pass(
+        &self,
+        bucket: &Bucket,
+        node: NodeId,
+        stopped: impl Future<Output = ()>,
+    ) -> Result<(), String> {
         if self.is_needed.load(Ordering::Relaxed) {
-            // The probe outlasts the leadership, so that its object is deleted.
             tokio::select! {
-                () = leadership.shared.stopped() => return Err("the broker stops".to_owned()),
-                written = Box::pin(write_and_delete(&leadership.shared)) => written?,
+                () = stopped => return Err("the broker stops".to_owned()),
+                written = Box::pin(write_and_delete(bucket, node)) => written?,
             }
             self.is_needed.store(false, Ordering::Relaxed);
         }
@@ -52,11 +60,11 @@ impl Probe {
 }
 
 /// Writes a small object, and deletes it. The name is fixed, so each probe removes the rest of earlier ones.
-async fn write_and_delete(shared: &JobContext) -> Result<(), String> {
-    let name = format!("{}ottla-probe-{}", shared.bucket.prefix(), shared.replicas.node());
-    shared.bucket.put(&name, Bytes::from_static(TEXT)).await.map_err(|error| error.to_string())?;
+async fn write_and_delete(bucket: &Bucket, node: NodeId) -> Result<(), String> {
+    let name = format!("{}ottla-probe-{node}", bucket.prefix());
+    bucket.put(&name, Bytes::from_static(TEXT)).await.map_err(|error| error.to_string())?;
     // Copying works even if the bucket refuses deletions.
-    if let Err(error) = shared.bucket.delete(&[name.as_str()]).await {
+    if let Err(error) = bucket.delete(&[name.as_str()]).await {
         debug!("The object of a probe stays for now: {error}");
     }
     Ok(())

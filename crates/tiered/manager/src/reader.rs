@@ -8,6 +8,7 @@ mod cache;
 mod caches;
 mod chain;
 mod download;
+mod gather;
 mod memo;
 mod objects;
 mod problems;
@@ -39,7 +40,7 @@ use self::{
     caches::{Answer, Caches, version},
     problems::{Problems, Subject},
 };
-use crate::{counts::Counts, metadata::MetadataLog, offload::Offloads, owner::Owner, quota::Quota};
+use crate::{counts::Counts, metadata::MetadataLog, owner::Owner, quota::Quota, shared::offloads::Offloads};
 
 /// Approximate size of a chunk in bytes, which is the smallest download. A chunk ends with a whole batch.
 const CHUNK_BYTES: u64 = 256 << 10;

@@ -1,4 +1,12 @@
 //! Parts that the driver and its jobs share.
+//!
+//! The child modules hold the state that one task writes and others read. They contain no I/O, so that the
+//! tasks depend on [`JobContext`] and never the other way around.
+
+mod descriptions;
+mod measured;
+pub(crate) mod offloads;
+mod scrubs;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -11,7 +19,7 @@ use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
 use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
 use ottla_tiered_core::{
-    LocalLog, SegmentId,
+    LocalLog, RemoteSegment, SegmentId,
     sweep::{Grace, Markers},
 };
 use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, TopicPartitionId};
@@ -19,10 +27,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::{
-    Counts, descriptions::Descriptions, driver::Measured, metadata::MetadataLog, offload::Offloads,
-    owner::Owner, probe::Probe, quota::Quota, repair::scrub::Scrubs,
+pub(crate) use self::{
+    descriptions::{Descriptions, Inputs},
+    measured::Measured,
 };
+use self::{offloads::Offloads, scrubs::Scrubs};
+use crate::{Counts, metadata::MetadataLog, owner::Owner, probe::Probe, quota::Quota};
 
 /// Parts that the driver and its jobs share.
 pub(crate) struct JobContext {
@@ -148,4 +158,10 @@ pub(crate) const NO_DISK: &str = "the local log is not available. Check this bro
 /// Returns the log as the rules see it.
 pub(crate) fn local(log: &LeaderLog) -> LocalLog<'_> {
     LocalLog { lineage: &log.lineage, segments: &log.segments, last_stable_offset: log.last_stable_offset }
+}
+
+/// Returns the offsets and the partition of a segment, for the log.
+pub(crate) fn describe(segment: &RemoteSegment) -> String {
+    let RemoteSegment { topic, partition, offsets, .. } = segment;
+    format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition)
 }

@@ -9,7 +9,7 @@ use super::{code, lines_without_tests, sources};
 use crate::verdict;
 
 /// The crates that must stay free of circles.
-const CRATES: &[&str] = &["config", "storage", "groups", "replica-manager"];
+const CRATES: &[&str] = &["config", "storage", "groups", "replica-manager", "tiered-manager"];
 
 /// The keywords that precede the name of an item.
 const ITEMS: &[&str] = &["struct", "enum", "trait", "type", "const", "static", "fn"];

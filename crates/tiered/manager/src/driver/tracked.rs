@@ -12,7 +12,7 @@ use super::{TICK_MS, last_tick};
 use crate::{
     Amount, Progress, expiry,
     repair::scrub,
-    shared::{JobContext, local},
+    shared::{JobContext, Measured, local},
 };
 
 /// Greatest age in ms that is believed of a timestamp, unless `ottla.remote.copy.max.delay.ms` is greater.
@@ -63,23 +63,6 @@ pub(super) struct Job {
     pub(super) failures: u32,
     /// End of the pause after a failure.
     pub(super) not_before: Millis,
-}
-
-/// State of a partition at the last look.
-#[derive(Debug)]
-pub(crate) struct Measured {
-    pub(crate) topic: Arc<str>,
-    amounts: Progress,
-    uncopied_since: Option<Millis>,
-    behind_since: Option<Millis>,
-}
-
-impl Measured {
-    /// Returns the state with its ages at the monotonic time `now`.
-    pub(crate) fn at(&self, now: Millis) -> Progress {
-        let age = |since: Option<Millis>| since.map_or(0, |since| now.since(since).max(0));
-        Progress { uncopied_ms: age(self.uncopied_since), behind_ms: age(self.behind_since), ..self.amounts }
-    }
 }
 
 /// Leader epoch, number of segments, log start and local log start. A change may bring work.

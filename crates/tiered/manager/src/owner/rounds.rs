@@ -6,14 +6,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_bucket::BucketError;
-use ottla_metadata::{Configs, Image};
+use ottla_bucket::{Bucket, BucketError};
+use ottla_metadata::{Configs, Image, ImageCell};
 use ottla_net::blocking::block_in_place;
+use ottla_replica_manager::ReplicaManager;
 use ottla_tiered_core::{
     names::ObjectNames,
     owner::{Claim, CloneWatch, Clones, Generation, Heartbeat, Identity, Object, heartbeat_interval_ms},
 };
-use ottla_types::{Millis, WarnEachMinute, millis};
+use ottla_types::{Clock, Millis, WarnEachMinute, millis};
 use tokio::{
     sync::watch::Receiver,
     time::{sleep, timeout},
@@ -21,10 +22,10 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{
-    CLONED, Ownership, Round, Verdict,
+    CLONED, Owner, Ownership, Round, Verdict,
     directory::{self, Directory},
 };
-use crate::shared::JobContext;
+use crate::{Counts, metadata::MetadataLog};
 
 /// Number of partitions whose last segments are looked for in a bucket without an owner. Others are skipped.
 const SAMPLES: usize = 16;
@@ -36,8 +37,19 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// per second to an object.
 const AFTER_CONFIGS_MS: i64 = 1000;
 
+/// The parts of the broker that the rounds use.
+pub(crate) struct RoundParts<'a> {
+    pub(crate) owner: &'a Owner,
+    pub(crate) bucket: &'a Bucket,
+    pub(crate) image: &'a Arc<ImageCell>,
+    pub(crate) metadata: &'a MetadataLog,
+    pub(crate) replicas: &'a ReplicaManager,
+    pub(crate) counts: &'a Counts,
+    pub(crate) clock: &'a dyn Clock,
+}
+
 struct Rounds<'a> {
-    shared: &'a JobContext,
+    parts: &'a RoundParts<'a>,
     directory: Directory,
     /// The last heartbeat that this process has tried to write.
     heartbeat: Heartbeat,
@@ -52,13 +64,14 @@ struct Rounds<'a> {
     held: WarnEachMinute,
 }
 
-/// Runs a round for each heartbeat, and for the callers that wait. Never returns.
-pub(crate) async fn run(shared: &JobContext) {
-    let owner = &shared.owner;
+/// Runs a round for each heartbeat, and for the callers that wait. Never returns. `process` is a random
+/// number that distinguishes the heartbeats of this process from those of a clone.
+pub(crate) async fn run(parts: &RoundParts<'_>, process: u64) {
+    let owner = parts.owner;
     let mut rounds = Rounds {
-        shared,
+        parts,
         directory: Directory::default(),
-        heartbeat: Heartbeat { process: shared.random(), ..Heartbeat::default() },
+        heartbeat: Heartbeat { process, ..Heartbeat::default() },
         configs: Arc::default(),
         watch: None,
         written: None,
@@ -68,7 +81,7 @@ pub(crate) async fn run(shared: &JobContext) {
     };
     loop {
         let number = owner.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        let catalogs = shared.metadata.changes();
+        let catalogs = parts.metadata.changes();
         let verdict =
             Box::pin(rounds.round()).await.unwrap_or_else(|error| Verdict::Failed(error.to_string()));
         rounds.report(&verdict);
@@ -89,8 +102,8 @@ pub(crate) async fn run(shared: &JobContext) {
 impl Rounds<'_> {
     /// Reads the claims after the heartbeat. So a takeover sees the heartbeat, or this broker sees its claim.
     async fn round(&mut self) -> Result<Verdict, BucketError> {
-        let bucket = &self.shared.bucket;
-        let Some(identity) = self.shared.owner.identity() else { return Ok(Verdict::Waits) };
+        let bucket = self.parts.bucket;
+        let Some(identity) = self.parts.owner.identity() else { return Ok(Verdict::Waits) };
         let owned = self.directory.claims.generation_of(&identity).ok();
         if let Some(generation) = owned {
             self.beat_if_due(generation).await?;
@@ -109,10 +122,10 @@ impl Rounds<'_> {
     }
 
     fn owns(&mut self, generation: Generation, watch: &CloneWatch) -> Verdict {
-        let object = Object::Heartbeat(generation, self.shared.replicas.node());
+        let object = Object::Heartbeat(generation, self.parts.replicas.node());
         let Some(listed) = self.directory.find(object) else {
             self.written = None;
-            let name = object.name(self.shared.bucket.prefix());
+            let name = object.name(self.parts.bucket.prefix());
             return Verdict::Failed(format!(
                 "the store does not list {name} after its write. Check the store"
             ));
@@ -127,7 +140,7 @@ impl Rounds<'_> {
 
     /// Writes the first claim. Returns the obstacle, if this may be another store than the catalog's.
     async fn claim_unowned(&mut self, identity: &Identity) -> Result<Option<Verdict>, BucketError> {
-        let JobContext { bucket, metadata, .. } = self.shared;
+        let RoundParts { bucket, metadata, .. } = *self.parts;
         if !metadata.is_read(identity.incarnation) {
             return Ok(Some(Verdict::Waits));
         }
@@ -161,14 +174,14 @@ impl Rounds<'_> {
     /// True if a replica has lost records that may be in a bucket. The catalog may be lost with them.
     fn has_lost_records(&self) -> bool {
         let mut has_loss = false;
-        self.shared.replicas.each(|replica| {
+        self.parts.replicas.each(|replica| {
             has_loss |= replica.view().has_loss && (replica.tiering().is_some() || replica.is_backed_up());
         });
         has_loss
     }
 
     fn sample_manifests(&self) -> Vec<String> {
-        let JobContext { bucket, metadata, .. } = self.shared;
+        let RoundParts { bucket, metadata, .. } = *self.parts;
         let manifest = |id| {
             let last = metadata.with(id, |segments| segments.finished().next_back())??;
             ObjectNames::of(bucket.prefix(), &last).ok().map(|names| names.manifest)
@@ -178,7 +191,7 @@ impl Rounds<'_> {
 
     /// Reads this broker's heartbeat, and replaces it.
     async fn beat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
-        let JobContext { bucket, replicas, clock, .. } = self.shared;
+        let RoundParts { bucket, replicas, clock, .. } = *self.parts;
         let now = clock.ticks();
         let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
         if watch.is_some() && now < self.next_beat() {
@@ -187,7 +200,7 @@ impl Rounds<'_> {
         self.written = None;
         let object = Object::Heartbeat(generation, replicas.node());
         let found = Heartbeat::decode(&directory::read(bucket, object).await?);
-        let image = self.shared.image.get();
+        let image = self.parts.image.get();
         self.advance(&image);
         // A running clone has its own metadata log, whose offsets say nothing about this one.
         let earlier = found.filter(|found| watch.is_none() || found.process == self.heartbeat.process);
@@ -210,7 +223,7 @@ impl Rounds<'_> {
             self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
             self.configs = Arc::clone(&image.configs);
         }
-        let registration = image.brokers.get(&self.shared.replicas.node());
+        let registration = image.brokers.get(&self.parts.replicas.node());
         self.heartbeat.sequence += 1;
         self.heartbeat.interval_ms = self.interval_ms();
         self.heartbeat.broker_epoch = registration.map_or(image.position.offset, |own| own.epoch);
@@ -218,12 +231,12 @@ impl Rounds<'_> {
     }
 
     fn interval_ms(&self) -> i64 {
-        heartbeat_interval_ms(self.shared.replicas.config().remote.task_interval_ms)
+        heartbeat_interval_ms(self.parts.replicas.config().remote.task_interval_ms)
     }
 
     /// Returns the monotonic time of the next heartbeat.
     fn next_beat(&self) -> Millis {
-        let is_current = Arc::ptr_eq(&self.shared.image.get().configs, &self.configs);
+        let is_current = Arc::ptr_eq(&self.parts.image.get().configs, &self.configs);
         let interval_ms = self.heartbeat.interval_ms;
         let pause_ms = if is_current { interval_ms } else { interval_ms.min(AFTER_CONFIGS_MS) };
         self.written.map_or(Millis(0), |written| written.plus(pause_ms))
@@ -232,7 +245,7 @@ impl Rounds<'_> {
     /// Waits until the next round is due without a caller.
     async fn pause(&self, verdict: &Verdict, mut catalogs: Receiver<()>) {
         let interval = millis(self.interval_ms());
-        let mut images = self.shared.image.watch();
+        let mut images = self.parts.image.watch();
         match verdict {
             Verdict::Begins => {}
             Verdict::Waits => _ = timeout(interval, catalogs.changed()).await,
@@ -240,7 +253,7 @@ impl Rounds<'_> {
             Verdict::Failed(_) => sleep(interval / 4).await,
             Verdict::Refused(_) => sleep(interval).await,
             Verdict::Owns(_) => {
-                while let rest_ms @ 1.. = self.next_beat().since(self.shared.clock.ticks()) {
+                while let rest_ms @ 1.. = self.next_beat().since(self.parts.clock.ticks()) {
                     let _ = timeout(millis(rest_ms), images.changed()).await;
                 }
             }
@@ -249,7 +262,7 @@ impl Rounds<'_> {
 
     /// Sets the metrics, and logs problems and their ends. The callers log failures of the store.
     fn report(&self, verdict: &Verdict) {
-        let JobContext { bucket, counts, clock, .. } = self.shared;
+        let RoundParts { bucket, counts, clock, .. } = *self.parts;
         match verdict {
             Verdict::Waits | Verdict::Begins | Verdict::Failed(_) => {}
             Verdict::Refused(reason) => {

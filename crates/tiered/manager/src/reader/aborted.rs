@@ -6,26 +6,14 @@ use std::{
 };
 
 use ottla_storage_core::{AbortedTransaction, Lineage};
-use ottla_tiered_core::{SegmentId, Segments};
-use ottla_types::{LeaderEpoch, Millis, Offset};
+use ottla_tiered_core::Segments;
+use ottla_types::{Millis, Offset};
 
 use super::{
-    caches::{Answer, Caches, Gathered, ReadId, version},
+    caches::{Answer, Caches, Gathered, ReadId, Walk, version},
     chain::next_segment,
     objects::Layout,
 };
-
-/// A segment, the log's version, and the offset at which the log leaves the segment.
-pub(super) type WalkId = (SegmentId, LeaderEpoch, Offset);
-
-/// A search through later segments for the transactions that began before some offset.
-#[derive(Clone)]
-pub(super) struct Walk {
-    /// The aborted ones so far, ordered by their markers.
-    aborted: Vec<AbortedTransaction>,
-    /// The offset from which markers are still unknown. `Offset::MAX` if none can follow.
-    next: Offset,
-}
 
 /// Returns the transactions of a segment whose markers are in `offsets`.
 fn ending_in<'a>(layout: &'a Layout, offsets: &Range<Offset>) -> &'a [AbortedTransaction] {

@@ -1,4 +1,5 @@
-//! Answers reads from the caches, and asks them for downloads. It has no clock and no tasks.
+//! The caches of the reader, which hold downloaded objects and request missing ones. They have no clock and
+//! no tasks.
 
 use std::{
     ops::Range,
@@ -7,19 +8,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_replica_manager::{RemoteRead, RemoteRecords};
-use ottla_storage_core::Lineage;
-use ottla_tiered_core::{Found, RemoteSegment, SegmentId, Segments};
+use ottla_replica_manager::RemoteRecords;
+use ottla_storage_core::{AbortedTransaction, Lineage};
+use ottla_tiered_core::{Found, RemoteSegment, SegmentId};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{
-    CHUNK_BYTES, IDLE_MS, UNREAD_IDLE_MS,
-    aborted::{Walk, WalkId, has_later_aborts},
-    cache::{Cache, Damaged, Failure, MIN_ENTRY_BYTES},
-    chain::{Chain, weight},
+    IDLE_MS, UNREAD_IDLE_MS,
+    cache::{Cache, Damaged, Failure},
     memo::Memo,
-    objects::{Batches, Layout},
-    spans::Span,
+    objects::{Batches, Layout, Span},
+    spans::{Chunks, next_span},
     streams::Streams,
 };
 
@@ -30,7 +29,7 @@ pub(super) type ChunkId = (SegmentId, usize);
 pub(super) type ReadId = (SegmentId, LeaderEpoch, Offset);
 
 /// Stands for the last chunk of a segment, while the number of its chunks is unknown.
-const LAST_CHUNK: usize = usize::MAX;
+pub(super) const LAST_CHUNK: usize = usize::MAX;
 
 /// Reason why a request fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +60,18 @@ pub(super) fn version(log: &Lineage) -> LeaderEpoch {
     log.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
+/// A segment, the log's version, and the offset at which the log leaves the segment.
+pub(super) type WalkId = (SegmentId, LeaderEpoch, Offset);
+
+/// A search through later segments for the transactions that began before some offset.
+#[derive(Clone)]
+pub(super) struct Walk {
+    /// The aborted ones so far, ordered by their markers.
+    pub(super) aborted: Vec<AbortedTransaction>,
+    /// The offset from which markers are still unknown. `Offset::MAX` if none can follow.
+    pub(super) next: Offset,
+}
+
 /// The batches for one read.
 #[derive(Default)]
 pub(super) struct Gathered {
@@ -70,7 +81,7 @@ pub(super) struct Gathered {
     /// The segments that the read has passed, each with the offsets that the log shares with it.
     pub(super) segments: Vec<(Arc<Layout>, Range<Offset>)>,
     /// The spans of the batches, each with true if it is spent.
-    spans: Vec<(Span, bool)>,
+    pub(super) spans: Vec<(Span, bool)>,
 }
 
 /// All that the reader keeps between calls.
@@ -79,7 +90,7 @@ pub(super) struct Gathered {
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) layouts: Cache<SegmentId, Arc<Layout>, Arc<RemoteSegment>>,
-    pub(super) chunks: Cache<Span, Arc<Batches>, Arc<Layout>>,
+    pub(super) chunks: Chunks,
     /// The offset after the last chunk of each recent span. An index is too sparse to tell it.
     ends: Memo<ChunkId, Offset>,
     /// The offset that each unfinished search for a timestamp has reached.
@@ -88,11 +99,11 @@ pub(super) struct Caches {
     pub(super) walks: Memo<WalkId, Walk>,
     /// The unfinished walk that each read waits for.
     pub(super) awaited: Memo<ReadId, WalkId>,
-    streams: Streams,
+    pub(super) streams: Streams,
 }
 
 /// Returns the job for a segment's layout, with a guess at its memory.
-fn layout_job(segment: &Arc<RemoteSegment>) -> (&Arc<RemoteSegment>, u64) {
+pub(super) fn layout_job(segment: &Arc<RemoteSegment>) -> (&Arc<RemoteSegment>, u64) {
     (segment, u64::from(segment.size) / 1000)
 }
 
@@ -105,7 +116,7 @@ impl Caches {
     }
 
     /// Returns the batches of a span, or demands them.
-    fn batches(&mut self, layout: &Arc<Layout>, span: Span, now: Millis) -> Answer<Arc<Batches>> {
+    pub(super) fn batches(&mut self, layout: &Arc<Layout>, span: Span, now: Millis) -> Answer<Arc<Batches>> {
         let job = (layout, layout.span_bytes(span));
         self.chunks.demand(span, job, layout.segment.partition, now).map_err(Unreadable::from)
     }
@@ -130,165 +141,18 @@ impl Caches {
     }
 
     /// True if the chunk is known to have no record at or after `offset`.
-    fn is_before(&mut self, chunk: ChunkId, offset: Offset, now: Millis) -> bool {
+    pub(super) fn is_before(&mut self, chunk: ChunkId, offset: Offset, now: Millis) -> bool {
         self.ends.get(chunk, now).is_some_and(|end| *end <= offset)
     }
 
     /// Returns the numbers of the chunks that may have records at or after `offset`.
-    fn chunks_from(&mut self, layout: &Layout, offset: Offset, now: Millis) -> Range<usize> {
+    pub(super) fn chunks_from(&mut self, layout: &Layout, offset: Offset, now: Millis) -> Range<usize> {
         let mut first = layout.indexes.chunk_of_offset(offset);
         let count = layout.indexes.chunks.count();
         while first < count && self.is_before((layout.segment.id, first), offset, now) {
             first += 1;
         }
         first..count
-    }
-
-    /// Answers a read if its first batch is in memory, and reads ahead.
-    pub(super) fn read(
-        &mut self,
-        segments: &Segments,
-        log: &Lineage,
-        read: &RemoteRead,
-        now: Millis,
-    ) -> Answer<RemoteRecords> {
-        let chain = Chain::new(segments, log, read.offsets.start);
-        let id = chain.found.first().map(|first| (first.segment.id, version(log), read.offsets.start));
-        if read.wants_aborted
-            && let Some(id) = id
-        {
-            ready!(self.resume_walk(segments, log, id, now));
-        }
-        let Poll::Ready(mut gathered) = self.gather(&chain, read, now)? else {
-            self.read_ahead(&chain, read.offsets.start, None, now);
-            return Poll::Pending;
-        };
-        if read.wants_aborted && gathered.is_transactional {
-            gathered.records.aborted = ready!(self.aborted(segments, log, (id, &gathered), now))?;
-        }
-        self.read_ahead(&chain, read.offsets.start, Some(&gathered), now);
-        Poll::Ready(Ok(gathered.records))
-    }
-
-    /// Collects the consecutive batches that are in memory. Demands the first one if it is not.
-    fn gather(&mut self, chain: &Chain, read: &RemoteRead, now: Millis) -> Answer<Gathered> {
-        let mut out = Gathered::default();
-        for Found { segment, offsets } in &chain.found {
-            if offsets.start >= read.offsets.end {
-                break;
-            }
-            if self.is_before((segment.id, LAST_CHUNK), offsets.start, now) {
-                continue;
-            }
-            if out.bytes > 0 && self.layouts.peek(segment.id, now).is_none() {
-                return Poll::Ready(Ok(out));
-            }
-            let layout = ready!(self.layout(segment, now))?;
-            let is_passed = ready!(self.gather_in(&layout, offsets, read, &mut out, now))?;
-            let must_end = read.wants_aborted && out.is_transactional && has_later_aborts(&layout, offsets);
-            out.segments.push((layout, offsets.clone()));
-            if !is_passed || must_end {
-                return Poll::Ready(Ok(out));
-            }
-        }
-        if out.bytes == 0 && chain.end >= read.offsets.end {
-            out.records.end = read.offsets.end;
-        } else if let Some(gap) = chain.gap.clone()
-            && out.bytes == 0
-        {
-            return Poll::Ready(Err(Unreadable::Gap(gap)));
-        }
-        Poll::Ready(Ok(out))
-    }
-
-    /// Adds the batches of one segment. True if it has added all that are wanted.
-    fn gather_in(
-        &mut self,
-        layout: &Arc<Layout>,
-        offsets: &Range<Offset>,
-        read: &RemoteRead,
-        out: &mut Gathered,
-        now: Millis,
-    ) -> Answer<bool> {
-        // A new reader may be the first of hundreds, so it demands little.
-        let continues = self.streams.continues(layout.segment.partition, read.offsets.start);
-        let span_bytes =
-            if continues { self.streams.span_bytes(self.chunks.limits.bytes) } else { CHUNK_BYTES };
-        let mut numbers = self.chunks_from(layout, offsets.start, now);
-        while let Some(span) = self.next_span(layout, &mut numbers, span_bytes) {
-            let is_first = out.bytes == 0;
-            if !is_first && self.chunks.peek(span, now).is_none() {
-                return Poll::Ready(Ok(false));
-            }
-            let batches = ready!(self.batches(layout, span, now))?;
-            let room = read.max_bytes.saturating_sub(out.bytes);
-            let run = batches.run(offsets, read.offsets.end, room, is_first && read.at_least_one_batch);
-            if !run.bytes.is_empty() {
-                out.bytes += run.bytes.len();
-                out.is_transactional |= run.is_transactional;
-                out.records.end = run.end;
-                out.records.parts.push(run.bytes);
-                out.spans.push((span, run.end >= batches.end().min(offsets.end)));
-            } else if batches.end() <= offsets.start {
-                self.chunks.set_spent(span, true, now);
-            } else if is_first && run.is_cut {
-                // Other partitions have filled the response.
-                self.chunks.protect(span, now);
-            }
-            if run.is_cut || batches.end() >= offsets.end.min(read.offsets.end) {
-                return Poll::Ready(Ok(!run.is_cut));
-            }
-        }
-        Poll::Ready(Ok(true))
-    }
-
-    /// Notes that a read from `from` was answered with `served`, or still waits. Starts the next downloads.
-    fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&Gathered>, now: Millis) {
-        let Some(first) = chain.found.first() else { return };
-        let continues = self.streams.continues(first.segment.partition, from);
-        // The last span comes first, because a spent one starts downloads that may evict it.
-        for (span, is_spent) in served.into_iter().flat_map(|served| served.spans.iter().rev()) {
-            if continues && !is_spent {
-                self.chunks.protect(*span, now);
-            } else {
-                self.chunks.set_spent(*span, *is_spent, now);
-            }
-        }
-        let (next, bytes) =
-            served.map_or((from, 0), |served| (served.records.end.max(from), served.bytes as u64));
-        let window =
-            self.streams.note(first.segment.partition, (from, next), bytes, self.chunks.limits.bytes, now);
-        self.fill_window(chain, next, window, now);
-    }
-
-    /// Starts the downloads for `window` bytes from the offset `next` on.
-    fn fill_window(&mut self, chain: &Chain, next: Offset, window: u64, now: Millis) {
-        let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
-        let mut distance = 0;
-        let mut may_start = true;
-        // Chunks can only be requested when their layout is there, so layouts are read twice as far ahead.
-        for Found { segment, offsets } in chain.found.iter().filter(|found| found.offsets.end > next) {
-            if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {
-                return;
-            }
-            let Some(layout) = self.layouts.peek(segment.id, now) else {
-                distance += weight(segment);
-                continue;
-            };
-            let mut numbers = self.chunks_from(&layout, offsets.start.max(next), now);
-            let last = layout.indexes.chunk_of_offset(offsets.end - 1).saturating_add(1);
-            numbers.end = numbers.end.min(last + 1);
-            while let Some(span) = self.next_span(&layout, &mut numbers, span_bytes) {
-                let bytes = layout.span_bytes(span);
-                may_start = may_start
-                    && (distance == 0 || distance < window)
-                    && self.chunks.read_ahead(span, (&layout, bytes), now);
-                distance += bytes.max(MIN_ENTRY_BYTES);
-                if distance > 2 * window {
-                    return;
-                }
-            }
-        }
     }
 
     /// Searches one span for a batch with this timestamp or a later one. Returns the batch if there is one,
@@ -304,7 +168,7 @@ impl Caches {
         let mut numbers = self.chunks_from(&layout, offsets.start, now);
         numbers.start = numbers.start.max(layout.indexes.chunk_of_time(timestamp));
         let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
-        while let Some(span) = self.next_span(&layout, &mut numbers, span_bytes) {
+        while let Some(span) = next_span(&self.chunks, &layout, &mut numbers, span_bytes) {
             let batches = ready!(self.batches(&layout, span, now))?;
             self.chunks.set_spent(span, true, now);
             if let Some((batch, next)) = batches.first_at(offsets, timestamp) {

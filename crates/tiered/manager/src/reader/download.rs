@@ -13,8 +13,7 @@ use ottla_tiered_core::{
 use super::{
     CHUNK_BYTES, MAX_SPAN_BYTES, Reader, Subject,
     cache::Failure,
-    objects::{Batches, Layout},
-    spans::Span,
+    objects::{Batches, Layout, Span},
 };
 
 /// A failed download, with its text for the log.

@@ -3,10 +3,23 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_tiered_core::{FormatError, RemoteSegment, indexes::Indexes, manifest::Manifest};
+use ottla_tiered_core::{FormatError, RemoteSegment, SegmentId, indexes::Indexes, manifest::Manifest};
 use ottla_types::Offset;
 
-use super::spans::Span;
+/// Consecutive chunks of a segment. They are one download, and one value in the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Span {
+    pub(super) segment: SegmentId,
+    pub(super) start: usize,
+    /// The number after that of its last chunk.
+    pub(super) end: usize,
+}
+
+impl Span {
+    pub(super) fn numbers(self) -> Range<usize> {
+        self.start..self.end
+    }
+}
 
 /// The manifest and the indexes of a segment.
 pub(super) struct Layout {

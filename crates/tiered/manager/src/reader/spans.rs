@@ -1,39 +1,31 @@
 //! Groups the chunks of a segment into downloads. Few readers get large ones, and many readers small ones.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
-use ottla_tiered_core::SegmentId;
+use super::{
+    cache::Cache,
+    objects::{Batches, Layout, Span},
+};
 
-use super::{caches::Caches, objects::Layout};
+/// The cache of downloaded spans.
+pub(super) type Chunks = Cache<Span, Arc<Batches>, Arc<Layout>>;
 
-/// Consecutive chunks of a segment. They are one download, and one value in the cache.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Span {
-    pub(super) segment: SegmentId,
-    pub(super) start: usize,
-    /// The number after that of its last chunk.
-    pub(super) end: usize,
-}
-
-impl Span {
-    pub(super) fn numbers(self) -> Range<usize> {
-        self.start..self.end
-    }
-}
-
-impl Caches {
-    /// Removes the first span from `numbers`. That is the span in the cache that has the first chunk, if
-    /// there is one. A new span has up to about `bytes`, has at least one chunk, and overlaps no other span.
-    pub(super) fn next_span(&self, layout: &Layout, numbers: &mut Range<usize>, bytes: u64) -> Option<Span> {
-        let start = numbers.next()?;
-        let segment = layout.segment.id;
-        let around = self.chunks.keys_around(Span { segment, start, end: usize::MAX });
-        let [before, after] = around.map(|span| span.filter(|span| span.segment == segment));
-        let span = before.filter(|span| span.end > start).unwrap_or_else(|| {
-            let end = layout.indexes.chunks.end_of_run(start, bytes);
-            Span { segment, start, end: end.min(after.map_or(usize::MAX, |span| span.start)) }
-        });
-        numbers.start = span.end;
-        Some(span)
-    }
+/// Removes the first span from `numbers`. That is the span in the cache that has the first chunk, if
+/// there is one. A new span has up to about `bytes`, has at least one chunk, and overlaps no other span.
+pub(super) fn next_span(
+    chunks: &Chunks,
+    layout: &Layout,
+    numbers: &mut Range<usize>,
+    bytes: u64,
+) -> Option<Span> {
+    let start = numbers.next()?;
+    let segment = layout.segment.id;
+    let around = chunks.keys_around(Span { segment, start, end: usize::MAX });
+    let [before, after] = around.map(|span| span.filter(|span| span.segment == segment));
+    let span = before.filter(|span| span.end > start).unwrap_or_else(|| {
+        let end = layout.indexes.chunks.end_of_run(start, bytes);
+        Span { segment, start, end: end.min(after.map_or(usize::MAX, |span| span.start)) }
+    });
+    numbers.start = span.end;
+    Some(span)
 }

@@ -1,6 +1,6 @@
 //! Compares the catalog of a led partition with its objects: at once after a gap, and otherwise now and then.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::LeaderLog;
@@ -10,7 +10,6 @@ use ottla_tiered_core::{
     repair::{Basis, Remedy, Schedule},
 };
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicPartitionId};
-use parking_lot::Mutex;
 use tracing::{error, warn};
 
 use super::{Survey, survey};
@@ -22,22 +21,6 @@ use crate::{
 
 /// Number of records in one write to the catalog. Further ones go into the next write.
 const RECORDS_PER_WRITE: usize = 500;
-
-/// The schedules of the tiered partitions that this broker leads.
-#[derive(Default)]
-pub(crate) struct Scrubs(Mutex<HashMap<TopicPartitionId, Schedule>>);
-
-impl Scrubs {
-    /// Forgets a partition that this broker does not lead any more.
-    pub(crate) fn forget(&self, id: TopicPartitionId) {
-        self.0.lock().remove(&id);
-    }
-
-    /// Returns the number of segments that the last scrubs have missed.
-    pub(crate) fn missing(&self) -> usize {
-        self.0.lock().values().map(Schedule::missing).sum()
-    }
-}
 
 /// Returns the schedule of a partition, after a look for new gaps. `now` is monotonic.
 pub(crate) fn schedule(

@@ -1,0 +1,171 @@
+//! Answers a read with the batches that are in the caches, and plans the downloads ahead of it.
+
+use std::{
+    ops::Range,
+    sync::Arc,
+    task::{Poll, ready},
+};
+
+use ottla_replica_manager::{RemoteRead, RemoteRecords};
+use ottla_storage_core::Lineage;
+use ottla_tiered_core::{Found, Segments};
+use ottla_types::{Millis, Offset};
+
+use super::{
+    CHUNK_BYTES,
+    aborted::has_later_aborts,
+    cache::MIN_ENTRY_BYTES,
+    caches::{Answer, Caches, Gathered, LAST_CHUNK, Unreadable, layout_job, version},
+    chain::{Chain, weight},
+    objects::Layout,
+    spans::next_span,
+};
+
+impl Caches {
+    /// Answers a read if its first batch is in memory, and reads ahead.
+    pub(super) fn read(
+        &mut self,
+        segments: &Segments,
+        log: &Lineage,
+        read: &RemoteRead,
+        now: Millis,
+    ) -> Answer<RemoteRecords> {
+        let chain = Chain::new(segments, log, read.offsets.start);
+        let id = chain.found.first().map(|first| (first.segment.id, version(log), read.offsets.start));
+        if read.wants_aborted
+            && let Some(id) = id
+        {
+            ready!(self.resume_walk(segments, log, id, now));
+        }
+        let Poll::Ready(mut gathered) = self.gather(&chain, read, now)? else {
+            self.read_ahead(&chain, read.offsets.start, None, now);
+            return Poll::Pending;
+        };
+        if read.wants_aborted && gathered.is_transactional {
+            gathered.records.aborted = ready!(self.aborted(segments, log, (id, &gathered), now))?;
+        }
+        self.read_ahead(&chain, read.offsets.start, Some(&gathered), now);
+        Poll::Ready(Ok(gathered.records))
+    }
+
+    /// Collects the consecutive batches that are in memory. Demands the first one if it is not.
+    fn gather(&mut self, chain: &Chain, read: &RemoteRead, now: Millis) -> Answer<Gathered> {
+        let mut out = Gathered::default();
+        for Found { segment, offsets } in &chain.found {
+            if offsets.start >= read.offsets.end {
+                break;
+            }
+            if self.is_before((segment.id, LAST_CHUNK), offsets.start, now) {
+                continue;
+            }
+            if out.bytes > 0 && self.layouts.peek(segment.id, now).is_none() {
+                return Poll::Ready(Ok(out));
+            }
+            let layout = ready!(self.layout(segment, now))?;
+            let is_passed = ready!(self.gather_in(&layout, offsets, read, &mut out, now))?;
+            let must_end = read.wants_aborted && out.is_transactional && has_later_aborts(&layout, offsets);
+            out.segments.push((layout, offsets.clone()));
+            if !is_passed || must_end {
+                return Poll::Ready(Ok(out));
+            }
+        }
+        if out.bytes == 0 && chain.end >= read.offsets.end {
+            out.records.end = read.offsets.end;
+        } else if let Some(gap) = chain.gap.clone()
+            && out.bytes == 0
+        {
+            return Poll::Ready(Err(Unreadable::Gap(gap)));
+        }
+        Poll::Ready(Ok(out))
+    }
+
+    /// Adds the batches of one segment. True if it has added all that are wanted.
+    fn gather_in(
+        &mut self,
+        layout: &Arc<Layout>,
+        offsets: &Range<Offset>,
+        read: &RemoteRead,
+        out: &mut Gathered,
+        now: Millis,
+    ) -> Answer<bool> {
+        // A new reader may be the first of hundreds, so it demands little.
+        let continues = self.streams.continues(layout.segment.partition, read.offsets.start);
+        let span_bytes =
+            if continues { self.streams.span_bytes(self.chunks.limits.bytes) } else { CHUNK_BYTES };
+        let mut numbers = self.chunks_from(layout, offsets.start, now);
+        while let Some(span) = next_span(&self.chunks, layout, &mut numbers, span_bytes) {
+            let is_first = out.bytes == 0;
+            if !is_first && self.chunks.peek(span, now).is_none() {
+                return Poll::Ready(Ok(false));
+            }
+            let batches = ready!(self.batches(layout, span, now))?;
+            let room = read.max_bytes.saturating_sub(out.bytes);
+            let run = batches.run(offsets, read.offsets.end, room, is_first && read.at_least_one_batch);
+            if !run.bytes.is_empty() {
+                out.bytes += run.bytes.len();
+                out.is_transactional |= run.is_transactional;
+                out.records.end = run.end;
+                out.records.parts.push(run.bytes);
+                out.spans.push((span, run.end >= batches.end().min(offsets.end)));
+            } else if batches.end() <= offsets.start {
+                self.chunks.set_spent(span, true, now);
+            } else if is_first && run.is_cut {
+                // Other partitions have filled the response.
+                self.chunks.protect(span, now);
+            }
+            if run.is_cut || batches.end() >= offsets.end.min(read.offsets.end) {
+                return Poll::Ready(Ok(!run.is_cut));
+            }
+        }
+        Poll::Ready(Ok(true))
+    }
+
+    /// Notes that a read from `from` was answered with `served`, or still waits. Starts the next downloads.
+    fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&Gathered>, now: Millis) {
+        let Some(first) = chain.found.first() else { return };
+        let continues = self.streams.continues(first.segment.partition, from);
+        // The last span comes first, because a spent one starts downloads that may evict it.
+        for (span, is_spent) in served.into_iter().flat_map(|served| served.spans.iter().rev()) {
+            if continues && !is_spent {
+                self.chunks.protect(*span, now);
+            } else {
+                self.chunks.set_spent(*span, *is_spent, now);
+            }
+        }
+        let (next, bytes) =
+            served.map_or((from, 0), |served| (served.records.end.max(from), served.bytes as u64));
+        let window =
+            self.streams.note(first.segment.partition, (from, next), bytes, self.chunks.limits.bytes, now);
+        self.fill_window(chain, next, window, now);
+    }
+
+    /// Starts the downloads for `window` bytes from the offset `next` on.
+    fn fill_window(&mut self, chain: &Chain, next: Offset, window: u64, now: Millis) {
+        let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
+        let mut distance = 0;
+        let mut may_start = true;
+        // Chunks can only be requested when their layout is there, so layouts are read twice as far ahead.
+        for Found { segment, offsets } in chain.found.iter().filter(|found| found.offsets.end > next) {
+            if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {
+                return;
+            }
+            let Some(layout) = self.layouts.peek(segment.id, now) else {
+                distance += weight(segment);
+                continue;
+            };
+            let mut numbers = self.chunks_from(&layout, offsets.start.max(next), now);
+            let last = layout.indexes.chunk_of_offset(offsets.end - 1).saturating_add(1);
+            numbers.end = numbers.end.min(last + 1);
+            while let Some(span) = next_span(&self.chunks, &layout, &mut numbers, span_bytes) {
+                let bytes = layout.span_bytes(span);
+                may_start = may_start
+                    && (distance == 0 || distance < window)
+                    && self.chunks.read_ahead(span, (&layout, bytes), now);
+                distance += bytes.max(MIN_ENTRY_BYTES);
+                if distance > 2 * window {
+                    return;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The remote segments that replicas want checked before they delete their local copies, and the results.
+
+use std::{collections::HashMap, sync::Arc};
+
+use ottla_storage_core::Lineage;
+use ottla_tiered_core::{RemoteSegment, SegmentId, Segments};
+use ottla_types::{Millis, Offset, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// Maximum number of a partition's segments in one request for a check. The next request has the others.
+const MAX_SEGMENTS: usize = 32;
+/// Time in ms for which a check counts. A replica that offloads later needs another one.
+pub(crate) const VALID_MS: i64 = 60_000;
+
+/// The segments that replicas want to offload, and those that they may.
+#[derive(Default)]
+pub(crate) struct Offloads {
+    pub(crate) wanted: Mutex<HashMap<TopicPartitionId, Vec<Arc<RemoteSegment>>>>,
+    /// The monotonic times of successful checks.
+    pub(crate) verified: Mutex<HashMap<SegmentId, Millis>>,
+    pub(crate) has_work: Notify,
+}
+
+impl Offloads {
+    /// Returns the offset up to which verified segments have all local records of the log. Requests a check
+    /// of the other segments before `wanted`.
+    pub(crate) fn verified_end(
+        &self,
+        segments: &Segments,
+        log: &Lineage,
+        wanted: Offset,
+        now: Millis,
+    ) -> Offset {
+        let verified = self.verified.lock();
+        let is_verified = |id| verified.get(&id).is_some_and(|at| now.since(*at) < VALID_MS);
+        let (end, unverified) = segments.verified_end(log, wanted, &is_verified, MAX_SEGMENTS);
+        if let Some(partition) = unverified.first().map(|first| first.partition) {
+            self.wanted.lock().insert(partition, unverified);
+            self.has_work.notify_one();
+        }
+        end
+    }
+}

@@ -1,0 +1,23 @@
+//! The times at which the catalogs of led partitions are next compared with the bucket.
+
+use std::collections::HashMap;
+
+use ottla_tiered_core::repair::Schedule;
+use ottla_types::TopicPartitionId;
+use parking_lot::Mutex;
+
+/// The schedules of the tiered partitions that this broker leads.
+#[derive(Default)]
+pub(crate) struct Scrubs(pub(crate) Mutex<HashMap<TopicPartitionId, Schedule>>);
+
+impl Scrubs {
+    /// Forgets a partition that this broker does not lead any more.
+    pub(crate) fn forget(&self, id: TopicPartitionId) {
+        self.0.lock().remove(&id);
+    }
+
+    /// Returns the number of segments that the last scrubs have missed.
+    pub(crate) fn missing(&self) -> usize {
+        self.0.lock().values().map(Schedule::missing).sum()
+    }
+}
