@@ -1,9 +1,9 @@
 //! Lists the workspace's crates and sources for the tests.
 
 mod circles;
+mod formatting;
 mod pages;
 mod subjects;
-mod words;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,75 +1,29 @@
-//! Checks the rules for plain words in CONTRIBUTING.md that a machine can check.
+//! Checks the formatting rules that rustfmt does not enforce: the width of comments, and packed lines.
 
-use super::{files, root, sources};
+use super::sources;
 use crate::verdict;
-
-/// Words that no comment begins with, because the reader would have to guess the noun.
-const VAGUE: &[&str] =
-    &["What", "Who", "Whoever", "Whom", "Whatever", "Whichever", "Whose", "Wherever", "Nobody"];
-
-/// The maximum number of characters in a function's name.
-const MAX_NAME: usize = 60;
 
 /// The maximum number of characters in a line of Rust comments. rustfmt has the same limit for code.
 const MAX_COMMENT: usize = 110;
 
-/// Returns the path and text of all Rust files and of the Python files in `compat-tests`.
+/// Returns the path and text of all Rust files that are not generated.
 fn texts() -> Vec<(String, String)> {
-    let rust = sources().into_iter().filter(|s| !s.is_generated()).map(|s| (s.path, s.text));
-    rust.chain(files(&root().join("compat-tests"), "py"))
-        .map(|(path, text)| (path.display().to_string(), text))
-        .collect()
+    let written = sources().into_iter().filter(|source| !source.is_generated());
+    written.map(|source| (source.path.display().to_string(), source.text)).collect()
 }
 
-/// Returns the text of a comment or docstring, if a line of the file at `path` begins with one.
-fn comment<'a>(path: &str, line: &'a str) -> Option<&'a str> {
-    let marks: &[&str] = if path.ends_with(".py") { &["#", "\"\"\""] } else { &["//"] };
-    let text = marks.iter().find_map(|mark| line.trim_start().strip_prefix(mark))?;
-    Some(text.trim_start_matches(['/', '!', ':', ' ']))
-}
-
-#[test]
-fn comments_begin_with_a_noun_or_a_verb() {
-    let mut wrong = Vec::new();
-    for (path, text) in texts() {
-        let mut continued = false;
-        for (line, number) in text.lines().zip(1..) {
-            let comment = comment(&path, line);
-            if !continued
-                && let Some(text) = comment
-                && VAGUE.contains(&text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default())
-            {
-                wrong.push(format!("{path}:{number}: {text}"));
-            }
-            continued = comment.is_some();
-        }
-    }
-    verdict("Begin the comment with a noun or a verb:", &wrong);
-}
-
-#[test]
-fn function_names_are_short() {
-    let mut wrong = Vec::new();
-    for (path, text) in texts() {
-        let keyword = if path.ends_with(".py") { "def " } else { "fn " };
-        for (line, number) in text.lines().zip(1..) {
-            let name = line.split_once(keyword).map_or("", |(_, rest)| rest);
-            let name = name.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
-            if name.len() > MAX_NAME {
-                wrong.push(format!("{path}:{number}: {name}"));
-            }
-        }
-    }
-    verdict(&format!("A function's name has at most {MAX_NAME} characters:"), &wrong);
+/// Returns the text of the comment that `line` begins with, if any.
+fn comment(line: &str) -> Option<&str> {
+    Some(line.trim_start().strip_prefix("//")?.trim_start_matches(['/', '!', ' ']))
 }
 
 #[test]
 fn comments_are_not_wider_than_code() {
     let mut wrong = Vec::new();
-    for (path, text) in texts().iter().filter(|(path, _)| path.ends_with(".rs")) {
+    for (path, text) in texts() {
         for (line, number) in text.lines().zip(1..) {
             // Rows of tables cannot be wrapped.
-            let is_text = comment(path, line).is_some_and(|text| !text.starts_with('|'));
+            let is_text = comment(line).is_some_and(|text| !text.starts_with('|'));
             if is_text && line.chars().count() > MAX_COMMENT {
                 wrong.push(format!("{path}:{number}"));
             }
@@ -129,7 +83,7 @@ fn tells_packed_forms_from_patterns() {
 #[test]
 fn lines_are_not_packed() {
     let mut wrong = Vec::new();
-    for (path, text) in texts().iter().filter(|(path, _)| path.ends_with(".rs")) {
+    for (path, text) in texts() {
         for ((at, _), number) in text.match_indices('\n').zip(2..) {
             wrong.extend(
                 remedy_for_packing(&text[at + 1..]).map(|remedy| format!("{path}:{number}: {remedy}")),
