@@ -19,7 +19,7 @@ const VERSION: u8 = 2;
 /// State of one replica's log while its partition has no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogReport {
-    /// Leader epoch in which the partition has no leader. The log does not change during this epoch.
+    /// Leader epoch in which the partition has no leader. Only retention changes the log during this epoch.
     pub leader_epoch: LeaderEpoch,
     /// First offset of the log. If a tiered log has lost its oldest segments, it is the first local offset.
     pub start: Offset,

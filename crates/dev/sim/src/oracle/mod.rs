@@ -263,7 +263,10 @@ impl Oracle {
             Note::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
             Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
             Note::Mirrors { tp, epoch, event } => self.mirrored(node, (*tp, *epoch), event, disks),
-            Note::Reports(sent) => reports::check_sent(node, sent, disks),
+            Note::Reports(sent) => {
+                self.reports.sent(node, sent, disks);
+                reports::check_sent(node, sent, disks)
+            }
             Note::Reported { broker_epoch, tp, epoch } => {
                 let is_active = self.last_controller() == Some(node);
                 self.reports.received(now, *broker_epoch, (*tp, *epoch), is_active);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
+use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
 use super::{Disks, Violation, wrong};
 use crate::quorum::RECOVERY_TIMEOUT_MS;
@@ -17,9 +17,24 @@ pub(super) struct Reports {
     arrived: BTreeSet<(i64, Wait)>,
     /// The time at which the first report has reached any controller.
     began: BTreeMap<Wait, Millis>,
+    /// The start that each log had on disk when its broker first reported it. Retention may move it later.
+    starts: BTreeMap<Wait, BTreeMap<NodeId, Offset>>,
 }
 
 impl Reports {
+    /// Notes the reports in a heartbeat of `node`.
+    pub(super) fn sent(&mut self, node: NodeId, sent: &[Wait], disks: &Disks<'_>) {
+        for wait in sent {
+            if let Some(log) = disks.log(node, wait.0) {
+                self.starts.entry(*wait).or_default().entry(node).or_insert(log.start());
+            }
+        }
+    }
+
+    pub(super) fn starts(&self, wait: Wait) -> BTreeMap<NodeId, Offset> {
+        self.starts.get(&wait).cloned().unwrap_or_default()
+    }
+
     /// Notes a report at a controller.
     pub(super) fn received(&mut self, now: Millis, broker_epoch: i64, wait: Wait, is_active: bool) {
         self.began.entry(wait).or_insert(now);

@@ -47,6 +47,8 @@ struct Election {
     has_consent: bool,
     /// The winner's log end, if all its records were deleted. The bucket may add others before it leads.
     empty_at: Option<Offset>,
+    /// The start of each log when it was reported. The controller cannot know of later deletions.
+    starts: BTreeMap<NodeId, Offset>,
 }
 
 /// The effects of unclean elections on one partition.
@@ -124,19 +126,21 @@ impl History {
     }
 
     /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
-    fn beats(&self, other: &Log, is_member: bool, (winner, empty_at): (&Log, Option<Offset>)) -> bool {
+    fn beats(&self, (node, other): (NodeId, &Log), winner: &Log, election: &Election) -> bool {
+        let is_member = election.members.contains(&node);
+        let reported_start = election.starts.get(&node).copied().unwrap_or(other.start());
         // A report has only the last epochs, which may not reach back to the end of the winner's log.
         let from = other.start().max(winner.end() - 1);
         let later_epochs =
             other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
-        let has_records = empty_at.is_none() && winner.start() < winner.end();
+        let has_records = election.empty_at.is_none() && winner.start() < winner.end();
         let is_visible = match other.loss {
             Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
             _ if !is_member && has_records && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
             // Nothing shows whether the records in its lost files were committed.
             Some(Loss::Start { .. }) if !is_member => false,
             // If all records of the winner are deleted, no epoch shows that an older log continues it.
-            _ => is_member || has_records || other.start() >= empty_at.unwrap_or(winner.end()),
+            _ => is_member || has_records || reported_start >= election.empty_at.unwrap_or(winner.end()),
         };
         is_visible && self.kept_by(Some(other.files())) > self.kept_by(Some(winner))
     }
@@ -342,10 +346,7 @@ impl Oracle {
             let kept = history.kept_by(Some(log));
             if !election.allowed && !has_remote_gap && kept < history.end() {
                 let beats = |other: &&NodeId| {
-                    let is_member = election.members.contains(other);
-                    disks
-                        .log(**other, tp)
-                        .is_some_and(|other| history.beats(other, is_member, (log, election.empty_at)))
+                    disks.log(**other, tp).is_some_and(|it| history.beats((**other, it), log, &election))
                 };
                 if let Some(other) = election.due.iter().find(beats) {
                     let what =
@@ -498,6 +499,7 @@ impl Oracle {
                 has_skipped,
                 has_consent,
                 empty_at,
+                starts: self.reports.starts((*tp, old.leader_epoch)),
             });
             self.recoveries += usize::from(!allowed);
         }
