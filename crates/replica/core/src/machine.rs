@@ -400,6 +400,7 @@ impl Partition {
             leader.has_truncated = true;
             leader.term_start = at;
         }
+        out.resigned |= self.leader().is_some();
         self.log_start = at;
         self.local_start = at;
         self.log_end = at;
@@ -414,6 +415,7 @@ impl Partition {
     fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state {
             leader.has_truncated |= end < self.log_end;
+            out.resigned |= end < self.log_end;
             leader.term_start = leader.term_start.min(end);
         }
         self.log_end = end;

@@ -69,6 +69,8 @@ impl Replica {
     }
 
     pub(crate) fn truncate_copy(&mut self, env: &mut Env<'_>, log: &mut Log, offset: Offset) {
+        let syncs = self.syncs.drain(..).map(|sync| (self.tp, sync.ticket, ErrorCode::KAFKA_STORAGE_ERROR));
+        self.done.extend(syncs);
         self.cut_copy(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
     }
 

@@ -145,7 +145,8 @@ pub struct Effects {
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.
     pub moved: bool,
-    /// This broker no longer leads: fail the requests that wait for replication.
+    /// Fail the requests that wait for replication, because this broker no longer leads, or because a mirror
+    /// has removed records from its log. The high watermark may later pass other records at their offsets.
     pub resigned: bool,
 }
 

@@ -111,7 +111,8 @@ impl Syncer {
         }
     }
 
-    /// Fails the acknowledgements of a log, because the disk hangs. The log is still synced if it returns.
+    /// Fails the acknowledgements of a log, because its disk hangs or a mirror truncates it. The log is still
+    /// synced.
     pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
         let queue = self.shared.queue.lock();
         let taken = queue.taken.get(&address(log)).into_iter().flat_map(|jobs| jobs.iter());

@@ -72,6 +72,21 @@ fn keeps_its_epoch_out_of_the_log_when_it_copies() {
 }
 
 #[test]
+fn fails_waiting_writes_when_the_mirror_removes_records() {
+    let fails_writes = |event| {
+        let mut partition = log(&[(3, 0)]);
+        lead(&mut partition, 3, MirrorState::Stopped);
+        assert!(!lead(&mut partition, 100, MirrorState::Mirroring).resigned, "they wait in the next epoch");
+        let mut effects = Effects::default();
+        partition.on(TIME, event, &mut effects);
+        effects.resigned
+    };
+    let truncated = |end| Event::Truncated { end, producers: Box::default() };
+    let events = [truncated(10), truncated(7), Event::StartedOver { at: 20 }];
+    assert_eq!(events.map(fails_writes), [false, true, true]);
+}
+
+#[test]
 fn copies_only_in_a_new_epoch_when_it_has_truncated() {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Mirroring);

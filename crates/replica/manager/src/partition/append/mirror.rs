@@ -111,6 +111,9 @@ impl Replica {
             let log = owned.log.as_ref().ok_or(CopyError::OutOfDate)?;
             let kept = self.place().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
             path = kept.inspect_err(|fault| self.fail(fault)).map_err(|_| CopyError::Disk)?;
+            // A write from before the topic became a copy may still wait for the sync of these records.
+            let place = self.place();
+            place.dir.syncer.fail_waiting(&place.reader);
             effects.truncate_to = Some(offset);
             self.perform(owned, effects);
             if owned.partition.log_end() == offset { Ok(()) } else { Err(CopyError::Disk) }
