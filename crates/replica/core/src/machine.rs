@@ -47,7 +47,7 @@ pub struct Partition {
     verifications: OnDemand<Verifications>,
     /// True from a crash of the broker, or an unclean election, until the replica has caught up or leads.
     unclean: bool,
-    /// True if the replica has caught up or led since it was opened.
+    /// True if the replica has caught up, started from a leader's remote records, or led since it was opened.
     is_proven: bool,
     /// True while the disk may lack the end of this replica's loss.
     awaits_store: bool,

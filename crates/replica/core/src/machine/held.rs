@@ -192,6 +192,21 @@ mod tests {
     }
 
     #[test]
+    fn is_current_when_a_leader_has_let_it_start_from_the_bucket() {
+        let follow = Event::Follow { leader: 2, leader_epoch: 7 };
+        let hold = Event::Hold { leader_epoch: 7, recovering: false };
+        for (role, doubt) in [(follow, None), (hold, Some(Doubt::Unchecked))] {
+            let mut partition = opened(&[], 0);
+            on(&mut partition, role);
+            let epochs = LeaderEpochs::new([(0, 0)]);
+            let head = RemoteHead { local_start: 16, epochs, ..Default::default() };
+            on(&mut partition, Event::StartedFrom(Box::new(head)));
+            assert_eq!(partition.doubt(&term(8)), doubt);
+            assert_eq!(HeldLog::of(&partition).is_current, doubt.is_none());
+        }
+    }
+
+    #[test]
     fn holds_an_added_partition_when_the_bucket_may_have_it() {
         let held = [true, false].map(|has_remote| opened(&[], 0).hold_for(&term(0), has_remote, true));
         assert_eq!(held, [Some(Doubt::Unchecked), None]);

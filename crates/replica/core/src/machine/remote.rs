@@ -55,6 +55,9 @@ impl Partition {
         self.log_start = head.log_start;
         self.epochs = head.epochs;
         self.set_producers(head.producers);
+        // The leader has chosen this head. The follower may now join the ISR and be elected before its next
+        // Fetch is answered, and must not take a replaced leader's late upload for records that it lacks.
+        self.is_proven |= self.follows().is_some();
     }
 }
 
