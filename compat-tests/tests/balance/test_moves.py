@@ -238,7 +238,7 @@ def test_drain_goes_on_when_repeated_after_ctrl_c(cluster):
         crawling(cluster, command)
         command.until_said(" left, about ")
         command.process.send_signal(signal.SIGINT)
-        assert command.status == 130 and "cordon stays" in command.text
+        assert command.status == 130 and "stays cordoned" in command.text
     assert not balance.moves(cluster) and balancing.is_cordoned(cluster.nodes[2])
     balance.until_no_throttle(cluster)
     assert run(cluster, "drain", "2", *AGREED).status == 0

@@ -48,7 +48,7 @@ def test_setting_gives_up_a_rack_only_when_it_is_allowed(cluster):
     assert places(cluster) == [{2, 4}, {3, 4}]
     configure(cluster, allow_fewer_racks="true")
     balance.until_even(cluster, {2, 3})
-    assert "The balancer gives up racks" in cluster.nodes[2].log
+    assert "The balancer reduces rack diversity" in cluster.nodes[2].log
 
 
 def test_keeps_both_racks_when_factor_goes_up_and_down(cluster):

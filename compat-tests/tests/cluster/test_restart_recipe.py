@@ -102,4 +102,4 @@ def test_loses_nothing_when_cluster_restarts_node_by_node(new_cluster, tmp_path)
     rdkafka.until_stable(cluster.bootstrap, "outcomes", 1)
     assert rdkafka.values(cluster.bootstrap, "outcomes", 1) == {0: transactions.result()}
     for node in cluster.nodes.values():
-        assert " ERROR " not in node.log and "is damaged" not in node.log, node.complaints()
+        assert " ERROR " not in node.log and "is corrupt" not in node.log, node.complaints()

@@ -64,7 +64,7 @@ def test_starts_serves_and_ends(script, layout, brokers, nodes):
         printed = (directory.parent / "out").read_text()
         ports = set(re.findall(r"http://127\.0\.0\.1:(\d+)/metrics, ", printed))
         assert len(ports) == nodes and all(metrics.get(int(port), "/metrics")[0] == 200 for port in ports)
-        assert "There are no metrics" not in printed and "has no effect" not in printed
+        assert "Metrics are unavailable" not in printed and "has no effect" not in printed
     if layout == "3":
         assert run_command(directory, "kill", "2").startswith("node 2: ended with -9")
         assert "is not running" in run_command(directory, "pause", "2")

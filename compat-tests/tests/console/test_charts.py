@@ -46,7 +46,7 @@ def test_keeps_or_marks_the_past_when_a_broker_dies(new_tab, new_cluster):
     tab = new_tab(unwatched)
     tab.open("/")
     chart = tab.main.locator("figure").last
-    assert "a broker's part is missing" in chart.inner_text()
+    assert "a broker's data is missing" in chart.inner_text()
     assert len(re.findall(r"\d\d:\d\d:\d\d", chart.inner_text())) == 3
     tab.inspect("charts")
     tab.main.get_by_text("Pause updates").click()

@@ -110,4 +110,4 @@ def test_shows_first_steps_when_the_cluster_is_empty(new_tab, new_broker):
     tab.until_shown("kB/s")
     assert tab.tile("Topics") == "1" and "Send a first record" not in tab.text
     broker.kill()
-    tab.until_shown("values are old")
+    tab.until_shown("values are out of date")

@@ -29,7 +29,7 @@ def refused(broker, path: str, /, **form: str) -> str:
 def test_asks_only_when_retention_gets_shorter(tab, broker, admin, unique):
     name = filled(broker, unique("orders"))
     tab.open("/topics/configs", topic=name, key="retention.ms")
-    assert "Present value: 7 d" in tab.text and "to confirm" not in tab.text
+    assert "Current value: 7 d" in tab.text and "to confirm" not in tab.text
     assert "retention.ms=1209600000" in tab.change(value="14d")
     assert tab.rows("Settings")[0][1].split("\n") == ["14 d", "1209600000"]
     tab.click("Change retention.ms")
@@ -50,7 +50,7 @@ def test_asks_only_when_retention_gets_shorter(tab, broker, admin, unique):
         ({}, "retention.bytes", {"value": "10 kB"}, "and then deleted: about 30."),
         ({"retention.ms": "-1"}, "retention.ms", {"remove": "on"}, "Older than 7 d now: 0 of 40"),
         ({}, "retention.ms", {"value": "\x017"}, "Records older than 7 ms"),
-        ({}, "cleanup.policy", {"value": "compact"}, "This concerns 40 records"),
+        ({}, "cleanup.policy", {"value": "compact"}, "This affects 40 records"),
         ({"cleanup.policy": "compact", "retention.ms": "3600000"}, "cleanup.policy", {"remove": "on"}, "30 of 40"),
         ({}, "unclean.leader.election.enable", {"value": "TRUE"}, "The records that it lacks are then lost"),
         ({"min.insync.replicas": "2"}, "min.insync.replicas", {"value": "1"}, "fewer failures can lose it"),

@@ -75,7 +75,7 @@ def test_serves_pages_when_uploads_stall(broker):
 def test_runs_without_a_console_when_its_port_is_taken(new_broker):
     with socket.create_server(("127.0.0.1", 0)) as other:
         broker = new_broker({ADDRESS: f"127.0.0.1:{other.getsockname()[1]}"}).start()
-        assert create(broker, "works") and "There is no console: cannot listen on ottla.console.address" in broker.log
+        assert create(broker, "works") and "The console is off: cannot listen on ottla.console.address" in broker.log
 
 
 def test_uses_its_own_key_when_settings_have_its_prefix(new_broker, tmp_path):

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.only("ottla", reason="Kafka has no console")
 
 
 def test_shows_the_cause_first_when_a_partition_has_failed(broker, tab, new_broker):
-    assert tab.open("/mirrors") == 200 and "This cluster copies no other" in tab.text
+    assert tab.open("/mirrors") == 200 and "This cluster has no mirrors" in tab.text
     source = new_broker(mirroring.SMALL).start()
     filled(source, "removed")
     commit(source, "readers", filled(source, "orders"), 4)

@@ -105,7 +105,7 @@ def test_shows_all_on_a_controller_when_brokers_need_logins(new_tab, new_cluster
         controller.configure()
         controller.start()
         tab.log_in(*NODE)
-        assert tab.open("/topics") == 503 and "Its file needs their inter.broker.listener.name" in tab.text, tab.text
+        assert tab.open("/topics") == 503 and "Its config needs their inter.broker.listener.name" in tab.text, tab.text
     assert "The console of this controller cannot reach brokers" in controller.log
 
 

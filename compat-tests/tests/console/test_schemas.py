@@ -166,7 +166,7 @@ def test_shows_hex_and_reason_when_a_record_is_not_decoded(node, api, unique):
     page = visitor.get("/topics/records", topic=name).text
     assert '{"n":7}' in page and "0x00000f423f78" in page and "Some values are not decoded" in page
     assert "Some keys" not in page and visitor.offsets(name, q="k1", match="key") == [1]
-    assert f"Not decoded. The bytes do not fit the schema {count}." in visitor.record(name).text
+    assert f"Not decoded. The bytes do not match the schema {count}." in visitor.record(name).text
     assert "Schema 999999 not found" in visitor.record(name, 1).text and "0f 42 3f" in visitor.record(name, 1).text
     assert "Not decoded" not in visitor.record(name, 3).text
     assert '{"n":7}' in visitor.get("/topics/tail", topic=name, cursor="0.0.0").text
@@ -249,14 +249,14 @@ def test_registers_only_when_the_tried_schema_is_accepted(new_tab, own, api, uni
         tab.fill(schema=schema)
         tab.click("Try")
         assert verdict in tab.main.locator(".alert:visible").inner_text()
-        assert ("Register the tried" in tab.text) == (verdict in ("the first version", "Warning:"))
+        assert ("Register the checked" in tab.text) == (verdict in ("the first version", "Warning:"))
         if verdict == "the first version":
-            tab.click("Register the tried schema")
+            tab.click("Register the checked schema")
             assert f"curl {api.url}/subjects/{name}-value/versions --json" in tab.text
             tab.click("Try a change")
             assert '\n  "name": "Price",\n' in tab.main.locator("textarea").first.input_value()
     assert api.get(f"/subjects/{name}-value/versions") == [1]
-    tab.click("Register the tried schema")
+    tab.click("Register the checked schema")
     changed = [it.split() for it in tab.main.locator("del, ins").all_inner_texts()]
     assert changed == [["-", '"scale":', "2"], ["+", '"scale":', "3"]]
     assert (tab.tile("Versions"), tab.tile("Compatibility")) == ("2", "backward")

@@ -187,9 +187,9 @@ def test_logs_a_registration_when_its_outcome_is_unknown(broker, server):
     [
         (b"<html>", "malformed"),
         (b"[" * 100_000, "malformed"),
-        ("endless", "more than the console takes"),
+        ("endless", "exceeds the console's limit"),
         ((302, {}), "status 302"),
-        ((403, {"message": PASSWORD}), "refuses the console's login"),
+        ((403, {"message": PASSWORD}), "rejects the console's credentials"),
         ((500, {"message": f"<img> {LOGIN}"}), "has failed. <img> Basic [hidden]"),
         ((500, b'{"message": "%s"}' % LOGIN.replace("Y", r"\u0059").encode()), "has failed. Basic [hidden]"),
         ({"schema": "{"}, "cannot be parsed"),
@@ -213,7 +213,7 @@ def test_ends_a_lookup_when_references_never_end(broker, server, ids):
     name, server.answer = ids(1), lambda _: referring("itself")
     assert Visitor(broker).record(name).status == 200 and len(server.paths) == 2
     name, server.answer = ids(1), lambda _: referring(len(server.paths)) | {"schema": " " * 50_000}
-    assert "The console takes schemas of up to" in Visitor(broker).record(name).text
+    assert "The console supports schemas of up to" in Visitor(broker).record(name).text
 
 
 def test_asks_by_prefix_when_subjects_are_too_many(broker, server):

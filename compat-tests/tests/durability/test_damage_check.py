@@ -101,7 +101,7 @@ def test_cuts_only_when_the_answer_is_yes(originals):
     assert tool(node, "salvage", answers="y\nn\n")[0] == 1
     assert sum(str(spot.file) in tool(node, "check")[1] for spot in spots) == 1
     assert tool(node, "salvage", answers="y\n")[0] == 0
-    assert "is damaged" not in tool(node, "check")[1]
+    assert "is corrupt" not in tool(node, "check")[1]
     originals.machines.boot()
     originals.write(list(originals))
     for index, cut in enumerate(cuts):
@@ -110,7 +110,7 @@ def test_cuts_only_when_the_answer_is_yes(originals):
     assert tool(stopped(originals), "check")[0] == 0
 
 
-@pytest.mark.parametrize("number, said", [(8, "is damaged: offsets"), (-1, "damaged log ends")])
+@pytest.mark.parametrize("number, said", [(8, "is corrupt: offsets"), (-1, "corrupt log tails")])
 def test_reports_damage_when_the_broker_was_killed(originals, number, said):
     """Damage in the last batch looks like a torn end."""
     originals.machines.kill(node := originals.machines.nodes[1])

@@ -31,7 +31,7 @@ def filled(machines: rot.Rotting, topic: str = PLAIN):
 def assert_reported(machines: rot.Rotting, partition, spot: rot.Spot) -> range:
     """Waits for both errors, which name the partition, the file and the offsets. Returns these offsets."""
     node = machines.nodes[1]
-    found = machines.until_logged(node, " ERROR ", f"{rot.name(partition)} is damaged", str(spot.file))
+    found = machines.until_logged(node, " ERROR ", f"{rot.name(partition)} is corrupt", str(spot.file))
     remedy = machines.until_logged(node, " ERROR ", f"{rot.name(partition)} has no healthy copy", str(spot.file))
     assert f"ottla storage salvage {node.data}" in remedy
     assert rot.offsets_in(found) == rot.offsets_in(remedy)
@@ -66,7 +66,7 @@ def test_refuses_only_damaged_batches_when_a_bit_flips(tmp_path, field, topic):
         assert lost == [other for other in spots if other.batch.base_offset in reported]
         originals.write([partition])
         assert machines.metric(node, "ottla_replicas_damaged") == 1
-        assert len(rot.lines(node, "is damaged")) == 1, "many reads cause one error"
+        assert len(rot.lines(node, "is corrupt")) == 1, "many reads cause one error"
 
 
 @pytest.mark.parametrize("field, segment", cases([("leader epoch", -1)], ["value", "leader epoch"], [0, -1]))

@@ -51,7 +51,7 @@ def test_leader_withdraws_and_is_repaired_when_a_read_fails(tmp_path):
         machines.until("the metric to return to 0", lambda: machines.metric(leader, "ottla_replicas_damaged") == 0)
         for metric in ("ottla_log_dir_damage_found_total", "ottla_log_dir_damage_repaired_total"):
             assert [machines.metric(node, metric) for node in machines.brokers] == [len(partitions), 0, 0]
-        assert not rot.lines(leader, "starts over")
+        assert not rot.lines(leader, "resyncs from its leader")
         originals.client.insist((), "ElectLeaders", 1, {"ElectionType": 0, "TopicPartitions": None})
         machines.until("node 1 to lead again", lambda: {originals.leader(one) for one in partitions} == {1})
 
@@ -165,7 +165,7 @@ def test_heals_compacted_log_when_replicas_differ(tmp_path):
             replaced.flip("value")
         spot(nodes[1], partitions[2], 4).flip("base offset")
         for partition in partitions[:2]:
-            machines.until_logged(nodes[3], " WARN ", f"{rot.name(partition)} starts over from its leader")
+            machines.until_logged(nodes[3], " WARN ", f"{rot.name(partition)} resyncs from its leader")
             originals.read_all(None, partition)
             machines.until_logged(nodes[3], f"{rot.name(partition)} has fetched its lost records")
         originals.until_healed(partitions)

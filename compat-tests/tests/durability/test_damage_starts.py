@@ -43,7 +43,7 @@ def test_restores_headers_when_a_single_node_was_killed(tmp_path):
             spot.flip(field)
         machines.boot()
         originals.until_healed(partitions)
-        assert len(rot.lines(node, "restored a damaged batch header")) == 4
+        assert len(rot.lines(node, "repaired a corrupt batch header")) == 4
 
 
 def test_broker_catches_up_when_controllers_log_is_damaged(tmp_path):

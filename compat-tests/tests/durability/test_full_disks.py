@@ -104,7 +104,7 @@ def test_sets_the_metric_only_while_the_disk_is_full(new_watched):
 SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "8192", "metadata.max.retention.bytes": "1"}
 #: A topic with this setting adds 30 KB to a snapshot.
 LARGE_CONFIG = {"leader.replication.throttled.replicas": ",".join(f"{number}:1" for number in range(4400))}
-LEFT_OUT = "The metadata snapshot is left out"
+LEFT_OUT = "The metadata snapshot was skipped"
 
 
 def add_3_mb_of_metadata(client: Client, broker: int) -> None:

@@ -40,7 +40,7 @@ HUNG_GROUP, GOOD_GROUP = "b", "a"
 #: The victim leads all but the last partition of each list.
 HUNG, GOOD = [("hung", index) for index in range(4)], [("good", 0), ("good", 1)]
 KAFKA_STORAGE_ERROR = 56
-STEPS_ASIDE = "steps aside"
+STEPS_ASIDE = "has fenced itself"
 
 
 class Scene:

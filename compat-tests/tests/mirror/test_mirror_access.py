@@ -120,7 +120,7 @@ def test_hides_names_when_the_user_may_not_describe_them(clusters):
     allow(destination, "describe", "cluster", "kafka-cluster")
     allow(destination, "describe", "topic", "orders")
     shown = managed_by("eve", *clusters).run("--describe", code=NEEDS_ATTENTION)
-    assert "something is not copied" in shown and "private" not in shown
+    assert "some data is not mirrored" in shown and "private" not in shown
 
 
 def test_shows_no_secret_when_it_reports_and_audits(clusters):

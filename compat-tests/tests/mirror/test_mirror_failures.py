@@ -141,7 +141,7 @@ def test_cuts_nothing_when_a_started_topic_is_unrelated(pair):
         assert "is not the one that was copied" in mirror.until_failed(topic)
     assert "Nothing was changed" in mirror.run("--recover", "--truncate", "--skip", code=NEEDS_ATTENTION)
     source.kill()
-    assert mirror.run("--stop").count("the source may have other records") == len(own)
+    assert mirror.run("--stop").count("the source's records may differ") == len(own)
     assert {topic: log_of(destination, topic) for topic in own} == own
     assert write(destination, "longer") == (0, 15)
 
@@ -181,7 +181,7 @@ def test_stops_before_a_batch_when_it_arrives_damaged(relayed, new_broker):
     relay.change = lambda response: response.replace(b"sound value", b"wrong value")
     mirror = Mirror(source, destination).create(ONE_FETCHER)
     reason = mirror.until_failed("orders")
-    assert "batch at offset 10 is damaged" in reason and "Let another replica lead" in reason
+    assert "batch at offset 10 is corrupt" in reason and "Let another replica lead" in reason
     tiering.fill(source, "orders", 5, partition=1)
     until_copied(source, destination, "orders", 1)
     tiering.check(destination, "orders", 0, 10)

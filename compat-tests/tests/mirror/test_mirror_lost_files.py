@@ -69,7 +69,7 @@ def test_keeps_a_prefix_when_the_switch_elects_a_gap(new_broker, new_cluster):
     [leader] = until("the leader", lambda: [node for node in cluster.brokers if bounds(node, "orders")])
     fill(source, leader)
     gap = remove_segment(leader)
-    assert "the brokers go on with the switch" in mirror.run("--stop", "--timeout", "1", code=ERROR)
+    assert "the brokers continue the cutover" in mirror.run("--stop", "--timeout", "1", code=ERROR)
     consent.elect_uncleanly(leader.start(), "orders")
     mirror.until_partition("orders", state="STOPPED", offset=gap)
     assert log_of(leader, "orders") == [batch for batch in log_of(source, "orders") if batch.base_offset < gap]

@@ -62,7 +62,7 @@ def test_loses_and_repeats_nothing_when_the_switch_drains(pair):
     before = read(source, 9)
     tiering.fill(source, "orders", 10)
     filled(source, "late")
-    assert "Switched 2 topics" in mirror.run("--stop", "--drain")
+    assert "Cut over 2 topics" in mirror.run("--stop", "--drain")
     for topic in ("orders", "late"):
         assert log_of(destination, topic) == log_of(source, topic)
     assert write(destination, "orders") == (0, 20)
@@ -277,7 +277,7 @@ def test_reports_records_when_a_producer_was_forgotten(pair):
     mirror.until_partition("orders", state="STOPPED", lag=5)
     assert "orders-0: the source has later records" in mirror.run("--describe", code=NEEDS_ATTENTION)
     assert gauge(destination, "left_behind_records") == 5
-    until("the warning", lambda: "records that the switch has left behind" in destination.log)
+    until("the warning", lambda: "records that the cutover has left behind" in destination.log)
     assert bounds(destination, "orders") == (0, 2)
 
 
@@ -353,5 +353,5 @@ def test_names_the_topic_when_it_is_deleted_during_its_switch(pair):
     with closing(Relay().to(destination)) as relay:
         relay.inspect = delete_after_the_stop
         tool = Mirror(source, SimpleNamespace(bootstrap=f"127.0.0.1:{relay.port}"))
-        assert "orders was deleted here during its switch" in tool.run("--stop", "--drain", code=ERROR)
+        assert "orders was deleted here during its cutover" in tool.run("--stop", "--drain", code=ERROR)
     assert write(destination, "invoices") == (0, 10)

@@ -99,7 +99,7 @@ def test_sends_librdkafka_elsewhere_when_cut_off(new_cluster, fault):
         view.until_whole(cluster, "t", 3)
         assert is_ready(victim)
         until_flowing(producer, consumer, b"after")
-    assert (victim.log.count("steps aside"), victim.log.count("serves clients again")) == (1, 1)
+    assert (victim.log.count("has fenced itself"), victim.log.count("serves clients again")) == (1, 1)
 
 
 @pytest.mark.long
@@ -164,7 +164,7 @@ def test_goes_on_without_quorum_when_brokers_are_connected(new_cluster, secure):
     cluster.nodes[1].vanish()
     outlast_session()
     until_writable()
-    assert not any("steps aside" in node.log for node in cluster.brokers)
+    assert not any("has fenced itself" in node.log for node in cluster.brokers)
     # Brokers that have all stepped aside find each other again.
     for node in cluster.brokers:
         cluster.network.isolate(node.number)
@@ -203,7 +203,7 @@ def test_steps_aside_when_it_wakes_beside_its_successor(new_cluster):
     new.start()
     view.until_whole(cluster, "t", 3)
     old.resume()
-    until("the old process to step aside", lambda: "steps aside" in old.log)
+    until("the old process to step aside", lambda: "has fenced itself" in old.log)
     assert is_ready(new)
 
 

@@ -72,7 +72,7 @@ def test_steps_aside_when_it_misses_its_own_hand_over(new_cluster):
     assert not accepts(victim, 5000)
     until("another leader", lambda: any(writes.accepts(cluster.nodes[other], "t", 0) for other in (3, 4)))
     until("a refusal", lambda: not writes.accepts(victim, "t", 0, acks=1))
-    assert "steps aside" not in victim.log, "it has acknowledged records for a whole session timeout"
+    assert "has fenced itself" not in victim.log, "it has acknowledged records for a whole session timeout"
     until("the broker to step aside", lambda: "the new metadata does not arrive" in victim.log)
     cluster.network.heal()
     until("its return", lambda: "serves clients again" in victim.log)

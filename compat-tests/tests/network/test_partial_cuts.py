@@ -72,7 +72,7 @@ def test_goes_on_when_half_of_the_voters_vanish(new_cluster):
     writes.create(cluster, "t", [[1]])
     cluster.nodes[2].vanish()
     time.sleep(3 * SESSION_SECONDS)
-    assert "steps aside" not in cluster.nodes[1].log
+    assert "has fenced itself" not in cluster.nodes[1].log
     assert write(cluster.nodes[1], b"alone")["ErrorCode"] == 0
 
 

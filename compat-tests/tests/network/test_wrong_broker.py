@@ -24,7 +24,7 @@ from harness.wire.raw import build_batch
 pytestmark = [pytest.mark.only("ottla", reason="Kafka keeps such connections"), pytest.mark.long]
 
 NOT_LEADER_OR_FOLLOWER = 6
-WRONG_BROKER = "takes this broker for another one"
+WRONG_BROKER = "mistakes this broker for another one"
 PROPERTIES = {
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",

@@ -156,7 +156,7 @@ def test_refuses_writes_while_inodes_are_used_up(broker):
     name, _ = use_up_inodes(broker)
     # The broker checks its disks several times meanwhile. It has freed one inode, that of its reserve.
     time.sleep(3)
-    assert "has room again" not in broker.log and not accepts(broker, name)
+    assert "accepts writes again" not in broker.log and not accepts(broker, name)
     subprocess.run(["mount", "-o", "remount,nr_inodes=10000", broker.data], check=True)
     until("writes to be accepted", lambda: accepts(broker, name))
 

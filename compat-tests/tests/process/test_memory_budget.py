@@ -41,7 +41,7 @@ def used(broker, part: str) -> float:
 
 def test_shows_the_budget_and_refuses_what_cannot_fit(new_broker):
     broker = new_broker(page() | {"ottla.memory.bytes": 128 * MIB, "ottla.tail.cache.bytes": 3 * MIB}).start()
-    assert "The memory budget is 128 MiB (ottla.memory.bytes). Limits of its parts in MiB: requests 16," in broker.log
+    assert "The memory budget is 128 MiB (ottla.memory.bytes). Pool limits in MiB: requests 16," in broker.log
     limits = {"requests": 16 * MIB, "compaction": 6 * MIB, "tail_cache": 3 * MIB}
     samples = metrics.of(broker)
     assert {part: samples[metrics.sample("ottla_memory_limit_bytes", part=part)] for part in limits} == limits

@@ -149,7 +149,7 @@ def test_refuses_the_private_api_to_clients_and_producers(tmp_path):
 def test_stays_closed_when_the_cluster_has_only_acls(new_broker):
     broker = new_broker(address() | acls.PROPERTIES).start()
     assert Api(broker).call("GET", "/subjects").error == (401, 40101)
-    until("the warning", lambda: "WARN No client can log in to the schema registry" in broker.log)
+    until("the warning", lambda: "WARN No client can authenticate to the schema registry" in broker.log)
     with Connection(broker) as client:
         assert private_error(client) == DENIED, "the lack of ACLs is no grant"
 

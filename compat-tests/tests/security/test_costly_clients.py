@@ -147,7 +147,7 @@ def test_bounds_memory_when_clients_read_no_responses(new_broker):
         assert len(metadata.response()["Topics"]) == len(large.body["Resources"]) + 1
         producer.check(broker)
         assert metric("ottla_slow_readers_closed_total") > 0 and metric("ottla_unsent_response_bytes") > 0
-        assert "does not take its responses" in broker.log
+        assert "is not reading its responses" in broker.log
     until("free memory", lambda: metric("ottla_unsent_response_bytes") == 0)
     # Responses that are being built exceed the budget, and the allocator keeps some free memory for each thread.
     assert memory(broker)["VmHWM"] - before < 2.5 * budget

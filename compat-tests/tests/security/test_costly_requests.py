@@ -63,7 +63,7 @@ def test_counts_denials_when_it_leaves_their_lines_out(new_broker):
         client.ask("DescribeGroups", 5, {"Groups": ["g" * 30_000] + [""] * (count - 1)})
 
     def left_out() -> int:
-        return sum(map(int, re.findall(r"Left out (\d+) lines of kafka.authorizer.logger", broker.log[before:])))
+        return sum(map(int, re.findall(r"Suppressed (\d+) lines of kafka.authorizer.logger", broker.log[before:])))
 
     until("a line or a count for each denial", lambda: broker.log[before:].count(" is Denied ") + left_out() == count)
     assert left_out() > count * 0.8 and max(map(len, broker.log.splitlines())) < 1600

@@ -107,7 +107,7 @@ def test_trims_topic_when_an_old_segment_stays(new_broker, store):
     broker.terminate()
     (broker.data / SNAPSHOT).unlink()
     tiering.check(broker.start(), "ledger", 10, 35)
-    assert "back from their manifests" not in broker.log
+    assert "restored from their manifests" not in broker.log
 
 
 @pytest.mark.long

@@ -268,7 +268,7 @@ def test_keeps_records_when_the_consent_is_outdated(node, tmp_path):
     (tmp_path / "copy").rename(tmp_path / "metadata")
 
     node.start()
-    until("the refused deletion", lambda: "stay in the bucket for now: the cluster's metadata went back" in node.log)
+    until("the refusal", lambda: "stay in the bucket for now: the cluster's metadata was rolled back" in node.log)
     tiering.check(node, "orders", 0, 35)
 
 

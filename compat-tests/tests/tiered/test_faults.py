@@ -174,7 +174,7 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
         tiering.fill(broker, tiering.create(broker, "orders"), 35)
         until("a failed copy", lambda: metric(broker, "remotecopyerrors_total"))
         until("the lag", lambda: metric(broker, "remotecopylagsegments") == 3)
-        until("a warning", lambda: rot.lines(broker, "WARN", "Copying to the bucket has failed for orders-0"))
+        until("a warning", lambda: rot.lines(broker, "WARN", "Uploading to the bucket has failed for orders-0"))
         assert [int(file.stem) for file in broker.segments("orders")] == [0, 10, 20, 30]
     tiering.until_remote(broker, "orders", 30)
     until("the end of the lag", lambda: metric(broker, "remotecopylagsegments") == 0)
@@ -309,7 +309,7 @@ def test_keeps_an_interrupted_copy_when_it_is_whole(start, new_broker, bucket, p
     restore(drill, "--drill")
 
     tiering.until_remote(live.start(), "orders", 30)
-    until("a decision", lambda: re.search("interrupted copy of offsets 0 to 9|Deleted the remote segment", live.log))
+    until("a decision", lambda: re.search("interrupted upload of offsets 0 to 9|Deleted the remote segment", live.log))
     assert held[0].name in bucket.names(f"{prefix}/")
     tiering.check(drill.start(), "orders", 0, 10)
     tiering.check(live, "orders", 0, 35)

@@ -100,7 +100,7 @@ def test_broker_neither_replaces_nor_hides_newer_objects(node, store, pattern):
     until("the refusal", lambda: any(refusal in node.log for refusal in refusals))
     tiering.check(node, "orders", 0, 55)
     assert {path: path.read_bytes() for path in tiering.matching(store, pattern)} == before
-    assert "is damaged" not in node.log
+    assert "is corrupt" not in node.log
 
 
 @pytest.mark.long

@@ -65,7 +65,7 @@ def test_allows_only_a_drill_when_the_owner_runs(live, make, store):
     shutil.rmtree(store / "ottla-owner")
     before = contents(store)
     tiering.check(drill.start(), "orders", 0, tiering.fill(drill, "orders", 25))
-    assert "drill cannot own" in claim(drill).stderr
+    assert "restore test cannot own" in claim(drill).stderr
     delete_topic(drill, "orders")
     tiering.check(drill, "own", 0, tiering.fill(drill, tiering.create(drill, "own"), 35))
     assert contents(store) == before
@@ -85,7 +85,7 @@ def test_fences_the_old_owner_when_it_returns(live, make, store, is_frozen):
     live.process.send_signal(signal.SIGCONT) if is_frozen else live.start()
 
     tiering.configure(live, "kept", {"local.retention.bytes": "1"})
-    until_warning(live, "kept-0 keeps its copied segments", "the bucket belongs to")
+    until_warning(live, "kept-0 keeps its uploaded segments", "the bucket belongs to")
     assert len(live.segments("kept")) == 2
     tiering.fill(live, "orders", 20)
     until("a refused copy", lambda: metric(live, COPY_ERRORS))
@@ -138,7 +138,7 @@ def test_copies_nothing_until_a_new_cluster_claims(live, make, store):
 def test_fences_no_cluster_when_the_restore_is_refused(live, make, store):
     live.kill()
     next(store.glob("orders-*/0/*10-*.rsm-manifest")).write_text("{")
-    assert "damage" in refusal(make())
+    assert "corrupt or missing objects" in refusal(make())
     assert claims(store) == ["claim-1"]
 
 
@@ -159,7 +159,7 @@ def test_keeps_local_segments_when_stores_differ(new_cluster, store):
     cluster.start()
     tiering.offloaded(first, "orders", replicas=[[1, 2, 3]])
     for one in others:
-        until_warning(one, "orders-0 keeps its copied segments", "see the same ottla.remote.storage.url")
+        until_warning(one, "orders-0 keeps its uploaded segments", "see the same ottla.remote.storage.url")
         assert int(one.segments("orders")[0].stem) == 0
     view.until_whole(cluster, "orders", 1)
     first.kill()

@@ -308,7 +308,7 @@ def test_deletes_objects_when_no_log_uses_them(start, store):
     # A drill may read the whole copy at offset 0, so it stays as long as its records.
     whole = {file for file in forgotten if int(file.name[:20]) == 0}
     until("the partial copy to go", lambda: forgotten & set(tiering.objects(store, topic)) == whole)
-    until("the check of the whole copy", lambda: "interrupted copy of offsets 0 to 9" in broker.log)
+    until("the check of the whole copy", lambda: "interrupted upload of offsets 0 to 9" in broker.log)
     assert tiering.segments(store, topic) == [0, 0, 10]
     tiering.configure(broker, topic, {"local.retention.bytes": "1"})
     tiering.until_remote(broker, topic, 20)
@@ -327,7 +327,7 @@ def test_copies_again_when_the_copy_takes_several_timeouts(start, store):
     tiering.until_offset(broker, topic, LAST_TIERED, 9)
     object_of(store, topic, 0, ".log").unlink()
     until_metric(broker, "repaired_segments_total", 1)
-    assert "deleted during its copy" not in broker.log
+    assert "deleted during its upload" not in broker.log
 
 
 def test_repairs_corrupt_local_batches_from_the_bucket(start, store):

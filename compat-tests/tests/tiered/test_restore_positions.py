@@ -212,7 +212,7 @@ def test_takes_older_offsets_when_the_newest_are_damaged(node, store):
     lose(node)
     newest = max(tiering.matching(store, "ottla-backup/*/offsets-*"), key=lambda path: int(path.suffix[1:]))
     newest.write_bytes(newest.read_bytes()[:-1])
-    assert f"{newest.name} is damaged" in restore(node)
+    assert f"{newest.name} is corrupt" in restore(node)
     assert committed(node.start(), "app") == 10
 
 
@@ -297,7 +297,7 @@ def test_keeps_restored_position_until_the_grace_is_over(node):
     lose(node)
     node.properties[GRACE] = "3600000"
     node.write_config()
-    assert "first waits 3600 s" in restore(node)
+    assert "is delayed by 3600 s" in restore(node)
     tiering.configure(node.start(), "input", {"retention.ms": "1"})
     tiering.let_tasks_run(node, "input")
     assert (committed(node, "app"), tiering.offset(node, "input", tiering.EARLIEST)) == (3, 0)

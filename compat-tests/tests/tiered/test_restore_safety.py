@@ -171,7 +171,7 @@ def test_names_records_when_they_expire_at_the_start(node):
     tiering.fill(node, "orders", 25)
     tiering.until_remote(node, "orders", 30)
     lose(node)
-    expected = "Expires at the start:\n  offsets 0 to 9 of orders-0"
+    expected = "Expires after startup:\n  offsets 0 to 9 of orders-0"
     until("the end of the retention", lambda: expected in restore(node, "--dry-run"))
     assert expected in restore(node)
     tiering.until_offset(node.start(), "orders", tiering.EARLIEST, 10)

@@ -167,7 +167,7 @@ def test_shows_no_secret_when_the_store_refuses_it(new_broker, proxy, unique):
     port, wrong = free_port(), s3.properties(proxy.endpoint, unique("cluster"), f"{s3.SECRET}-old")
     broker = new_broker(tiering.QUICK | wrong | {"ottla.http.address": f"127.0.0.1:{port}"}).start()
     tiering.fill(broker, tiering.create(broker, "orders"), 15)
-    until("a warning", lambda: re.search("Copying to the bucket has failed.*Check the credentials", broker.log))
+    until("a warning", lambda: re.search("Uploading to the bucket has failed.*Check the credentials", broker.log))
     shown = [broker.log, metrics.get(port, "/metrics")[1], described(broker), command(broker, "--print-config")[1]]
     assert not [text for text in shown if s3.SECRET in text]
 

@@ -165,7 +165,7 @@ def test_reports_the_verification_when_bucket_is_tried(configured, proxy):
     assert status == 0 and output.count("by reading them back") == 2, output
     proxy.damages_upload = lambda request: part_of(request) == "1"
     status, output = checked(configured(), "--try-bucket")
-    assert status == 1 and "the store has changed the bytes" in output, output
+    assert status == 1 and "the store has corrupted the data" in output, output
 
 
 # ---- memory

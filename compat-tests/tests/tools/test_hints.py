@@ -113,7 +113,7 @@ def test_says_so_when_the_offset_is_beyond_the_end(broker, topic, tmp_path):
     name = topic()
     produce(broker.bootstrap, name, [{"value": "old"}])
     line = f"kafka-console-consumer --topic {name} --partition 0 --offset 99 --max-messages 1"
-    with waiting(broker, line, f"{name}-0 has no offset 99. Reading goes on at offset 1", tmp_path) as consumer:
+    with waiting(broker, line, f"{name}-0 has no offset 99. Reading continues at offset 1", tmp_path) as consumer:
         produce(broker.bootstrap, name, [{"value": "new"}])
         assert consumer.stdout.read() == "new\n"
 

@@ -201,7 +201,7 @@ def test_clients_recover_when_their_broker_is_cut_off(new_cluster):
     with Applications(cluster.bootstrap, TOPIC) as applications:
         applications.until_working()
         cluster.network.isolate(node.number)
-        until("the broker to step aside", lambda: "steps aside" in node.log)
+        until("the broker to step aside", lambda: "has fenced itself" in node.log)
         applications.until_working()
         cluster.network.heal()
         # The next leader lacks the records that the old one has acknowledged alone.
@@ -544,6 +544,6 @@ def test_clients_recover_when_an_address_is_corrected(new_cluster, new_taps):
     with Applications(tap.bootstrap, TOPIC, "metadata.cluster.check.enable=false") as applications:
         until_met(outdated_tap, REBOOTSTRAP_REQUIRED, "ApiVersions", clients=["franz-go"])
         until_met(outdated_tap, CLOSED, "Produce", clients=set(CLIENTS) - {"franz-go"})
-        assert "takes this broker for another one" in cluster.nodes[2].log
+        assert "mistakes this broker for another one" in cluster.nodes[2].log
         outdated_tap.target = correct
         assert_recovered(cluster, applications)

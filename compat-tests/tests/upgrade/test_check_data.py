@@ -45,7 +45,7 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     assert has_each(errors, *expected), errors
     assert has_each(warnings, "zookeeper.metadata.migration.enable has no effect"), warnings
     _, warnings = check_data(node, "--override=controller.quorum.voters=")
-    assert has_each(warnings, "The start would make it dynamic"), warnings
+    assert has_each(warnings, "Startup would make it dynamic"), warnings
     _, warnings = check_data(node, "--override=controller.quorum.voters=1@localhost:1,2@localhost:2")
     assert has_each(warnings, "upgrade Kafka and metadata.version to 3.9"), warnings
 
@@ -61,7 +61,7 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
 
     junk = random.Random(1).randbytes(1000)
     segment.write_bytes(junk)
-    finds(f"{segment} is damaged at byte 0")
+    finds(f"{segment} is corrupt at byte 0")
     for directory in node.data.glob("__cluster_metadata-*"):
         shutil.rmtree(directory)
     finds("as strays")
@@ -72,7 +72,7 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     last = first.with_name(f"{1:020}.log")
     last.write_bytes(junk)
     first.with_name("partition.metadata").write_bytes(junk)
-    finds("as strays", f"{first} is damaged", f"{last} is damaged", "partition.metadata has no topic id")
+    finds("as strays", f"{first} is corrupt", f"{last} is corrupt", "partition.metadata has no topic id")
     fifos = (last, node.data / "meta.properties")
     for path in fifos:
         path.unlink()
@@ -93,7 +93,7 @@ def test_refuses_dynamic_quorum_before_metadata_of_3_9(new_cluster):
     node = new_cluster("1", release="3.8").start().nodes[1]
     upgrade = ("kafka-features", "--bootstrap-server", node.bootstrap, "upgrade")
     refused = kafka3.ottla(*upgrade, "--feature", "kraft.version=1")
-    assert refused.returncode == 1 and "closes the way back" in refused.stdout + refused.stderr
+    assert refused.returncode == 1 and "rules out a downgrade" in refused.stdout + refused.stderr
     assert "kraft.version" not in kafka3.features(node)
     assert kafka3.ottla(*upgrade, "--release-version", "3.9").returncode == 0
     until("the new level", lambda: kafka3.features(node).get("kraft.version") == 1)

@@ -74,7 +74,7 @@ def test_no_log_dir_changes_when_one_has_another_format(new_broker, tmp_path):
     (other / NUMBER).write_text((first / NUMBER).read_text().replace("1", "3", 1))
     broker.start()
     assert [message.value() for message in read_all(broker.bootstrap, "kept")] == [b"record"]
-    assert (other / NUMBER).read_text() == (first / NUMBER).read_text() and "is damaged" not in broker.log
+    assert (other / NUMBER).read_text() == (first / NUMBER).read_text() and "is corrupt" not in broker.log
 
 
 def test_lists_private_apis_only_when_the_client_is_ottla(broker):

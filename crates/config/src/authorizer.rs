@@ -7,13 +7,13 @@ use crate::{
     value::java_trim,
 };
 
-/// Kafka's own authorizer, the only one that this program has.
+/// Kafka's standard authorizer, the only one that Ottla implements.
 pub(crate) const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 fields! {
-    /// `authorizer.class.name` and the keys of Kafka's `StandardAuthorizer`.
+    /// `authorizer.class.name` and the settings of Kafka's `StandardAuthorizer`.
     AuthorizerConfig(from: Reader<'_>) {
-        /// True if ACLs decide what clients may do. Otherwise, everybody may do everything.
+        /// True if ACLs are enforced. Otherwise, every request is allowed.
         is_enabled: bool = { read_class(from) };
         /// `super.users`: principals that may do everything, such as `User:admin`.
         super_users: Vec<String> = { read_super_users(from) };

@@ -1,5 +1,5 @@
-//! OAUTHBEARER (KIP-255, KIP-768): rules for the tokens of clients, and the token of this node. The keys are
-//! `sasl.oauthbearer.*`.
+//! The `sasl.oauthbearer.*` settings (KIP-255, KIP-768): how a listener validates the tokens of clients, and
+//! how this node obtains its own token.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,75 +22,77 @@ pub(crate) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 
-/// Package of Kafka's classes. Without a class, Kafka uses unsigned tokens, which are for tests.
+/// Java package of Kafka's OAuth classes. If no callback handler class is set, Kafka uses unsigned tokens,
+/// which are meant for tests.
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 
-/// Rules for the tokens of clients.
+/// Settings with which a listener validates the tokens of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BearerRules {
-    /// Place of the keys that sign tokens. `None` if tokens must be unsigned, which is only for tests.
+    /// Source of the keys that verify token signatures. `None` if tokens must be unsigned, which is only
+    /// meant for tests.
     pub keys: Option<KeySource>,
     /// A token must be for one of these audiences. Empty if any audience is accepted.
     pub audiences: Vec<String>,
     /// Issuer of the tokens. `None` if any issuer is accepted.
     pub issuer: Option<String>,
-    /// Tolerated difference between clocks in milliseconds.
+    /// Tolerated clock skew in milliseconds.
     pub clock_skew_ms: i64,
-    /// Name of the claim with the user.
+    /// Name of the claim that holds the user name.
     pub user_claim: String,
-    /// Name of the claim with the scopes.
+    /// Name of the claim that holds the scopes.
     pub scope_claim: String,
     /// Scopes that a token must have.
     pub required_scopes: Vec<String>,
 }
 
-/// Document of an identity provider with the keys that sign its tokens (JWKS).
+/// An identity provider's JSON Web Key Set (JWKS), which holds the keys that verify its tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySource {
-    /// The URL, as it was set. Equal URLs have the same keys.
+    /// The URL as configured. Sources with the same URL have the same keys.
     pub url: String,
-    /// Its place.
+    /// The parsed URL.
     pub location: Location,
     /// TLS settings for `https`.
     pub tls: TlsConfig,
-    /// Interval in milliseconds at which the document is read again.
+    /// Interval in milliseconds at which the key set is reloaded.
     pub refresh_ms: i64,
-    /// Wait after a failed attempt.
+    /// Backoff after a failed attempt.
     pub backoff: Backoff,
 }
 
-/// Login with a token of an identity provider.
+/// Settings for authenticating to another node with an OAuth token.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BearerLogin {
     /// Source of the token.
     pub source: TokenSource,
-    /// Extensions that are sent beside the token (KIP-342).
+    /// SASL extensions that are sent along with the token (KIP-342).
     pub extensions: BTreeMap<String, String>,
 }
 
 /// Source of this node's token.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TokenSource {
-    /// The node creates an unsigned token with these claims. It lasts for the given number of seconds.
+    /// The node creates an unsigned token with these claims and this lifetime in seconds.
     Unsigned(BTreeMap<String, Claim>, i64),
-    /// A file has the token. Another program renews the file.
+    /// The token is read from this file, which another program keeps up to date.
     File(String),
-    /// An identity provider issues tokens for credentials.
+    /// An identity provider issues tokens in exchange for client credentials.
     Provider(Box<TokenProvider>),
 }
 
 /// Value of a claim in an unsigned token.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Claim {
-    /// A text.
+    /// A string.
     Text(String),
     /// A number.
     Number(f64),
-    /// A list of texts.
+    /// A list of strings.
     List(Vec<String>),
 }
 
-/// Request for a token, with OAuth's client credentials grant (RFC 6749, section 4.4).
+/// Settings for requesting a token with OAuth's client credentials grant (RFC 6749, section 4.4).
 #[derive(Clone, Debug, PartialEq)]
 pub struct TokenProvider {
     /// Address of the token endpoint.
@@ -103,22 +105,22 @@ pub struct TokenProvider {
     pub client_secret: Secret,
     /// Scope of the token.
     pub scope: Option<String>,
-    /// True if id and secret are URL-encoded first, as RFC 6749 demands.
+    /// True if the client id and secret are URL-encoded before they are sent, as RFC 6749 requires.
     pub encodes_client: bool,
-    /// The time at which a token is replaced.
+    /// When the token is refreshed.
     pub refresh: TokenRefresh,
     /// Timeouts of the request.
     pub timeouts: WebTimeouts,
-    /// Wait after a failed request: `sasl.login.retry.backoff.*`.
+    /// Backoff after a failed request: `sasl.login.retry.backoff.*`.
     pub backoff: Backoff,
 }
 
 /// Timeouts of a request to an identity provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WebTimeouts {
-    /// Longest time for the connection, with its TLS handshake.
+    /// Timeout for connecting, including the TLS handshake.
     pub connect: Duration,
-    /// Longest time from the connection to the last byte of the response.
+    /// Timeout from the established connection to the last byte of the response.
     pub read: Duration,
 }
 
@@ -128,31 +130,32 @@ impl Default for WebTimeouts {
     }
 }
 
-/// `sasl.login.refresh.*`: the time at which this node replaces its token (KIP-255).
+/// `sasl.login.refresh.*`: when this node refreshes its token (KIP-255).
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TokenRefresh {
-    /// Share of a token's lifetime after which it is replaced.
+    /// Fraction of a token's lifetime after which it is refreshed.
     pub factor: f64,
-    /// Largest random addition to this share.
+    /// Maximum random jitter that is added to `factor`.
     pub jitter: f64,
     /// Minimum time in milliseconds for which a token is used.
     pub min_period_ms: i64,
-    /// Minimum time in milliseconds between the replacement of a token and its expiry.
+    /// Minimum time in milliseconds between the refresh of a token and its expiry.
     pub buffer_ms: i64,
 }
 
 impl TokenRefresh {
-    /// Returns the milliseconds after which a token is replaced that lasts for `lifetime_ms`. `random` is any
-    /// random number.
+    /// Returns the delay in milliseconds until a token with a lifetime of `lifetime_ms` is refreshed.
+    /// `random` is a random number that determines the jitter.
     pub fn after_ms(&self, lifetime_ms: i64, random: u64) -> i64 {
         let share = self.factor + self.jitter * (random as f64 / u64::MAX as f64);
         let wanted = (lifetime_ms as f64 * share.clamp(0.0, 1.0)) as i64;
         let latest = lifetime_ms - self.buffer_ms;
-        // As in Kafka, neither minimum counts if the lifetime is too short for both.
+        // As in Kafka, both minimums are ignored if the lifetime is too short to satisfy both.
         if self.min_period_ms > latest { wanted } else { wanted.clamp(self.min_period_ms, latest) }
     }
 
-    /// Reads the settings. The defaults here are for tools, whose properties have none.
+    /// Reads the settings. The defaults are repeated here because the client properties of command line tools
+    /// do not get them from the table of settings.
     fn read(get: Lookup<'_>) -> Self {
         let number = |name: &str, default: f64| {
             let text = get(&format!("sasl.login.refresh.{name}"));
@@ -168,7 +171,7 @@ impl TokenRefresh {
 }
 
 impl BearerRules {
-    /// Reads the rules of a listener.
+    /// Reads the token validation settings of a listener.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
         let unsigned = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
         let handler = class(get, SERVER_HANDLER, place, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
@@ -201,7 +204,7 @@ impl BearerRules {
             url,
             tls: provider_tls(module),
             refresh_ms: number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
-            // Shorter waits would flood the identity provider.
+            // A shorter backoff would flood the identity provider.
             backoff: Backoff::from_millis(
                 number("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").max(100),
                 number("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").max(100),
@@ -233,7 +236,7 @@ impl BearerRules {
 }
 
 impl BearerLogin {
-    /// Reads the login of this node or of a tool.
+    /// Reads the settings with which this node or a command line tool obtains its token.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
         let extensions = |prefix: &str| {
             let extension = |(name, value): (&String, &Secret)| {
@@ -277,7 +280,7 @@ impl TokenSource {
                 "String" => Claim::Text(value.clone()),
                 "Number" => Claim::Number(value.trim().parse().ok()?),
                 "List" => {
-                    // The first character separates the items.
+                    // The first character of the value is the separator.
                     let separator = value.chars().next()?;
                     Claim::List(value[separator.len_utf8()..].split(separator).map(str::to_owned).collect())
                 }
@@ -288,7 +291,7 @@ impl TokenSource {
         let claims: BTreeMap<String, Claim> = module.options.iter().filter_map(claim).collect();
         let user = module.option("unsecuredLoginPrincipalClaimName").unwrap_or("sub");
         if !claims.contains_key(user) {
-            let problem = format!("{place}: the login module for OAUTHBEARER has no user");
+            let problem = format!("{place}: the login module for OAUTHBEARER names no user");
             let remedy = format!(
                 "add unsecuredLoginStringClaim_{user}=\"...\" for an unsigned token, or set {LOGIN_HANDLER} to \
                  {PACKAGE}OAuthBearerLoginCallbackHandler"
@@ -319,7 +322,8 @@ impl TokenProvider {
         };
         let time =
             |name: &str| get(&format!("sasl.login.{name}.ms"))?.parse().ok().map(Duration::from_millis);
-        // For Kafka, 0 means no timeout. A provider that hangs would then block all logins.
+        // In Kafka, 0 means no timeout. Ottla uses the default instead, because a provider that hangs would
+        // otherwise block all authentication.
         let timeout = |name: &str, usual| time(name).filter(|limit| !limit.is_zero()).unwrap_or(usual);
         let usual = WebTimeouts::default();
         Ok(Self {
@@ -337,7 +341,7 @@ impl TokenProvider {
                 connect: timeout("connect.timeout", usual.connect),
                 read: timeout("read.timeout", usual.read),
             },
-            // The defaults here are for tools, whose properties have none.
+            // The defaults are repeated here for command line tools, whose client properties have none.
             backoff: Backoff::from_millis(
                 time("retry.backoff").map_or(100, |first| Millis::from(first).0),
                 time("retry.backoff.max").map_or(10_000, |max| Millis::from(max).0),
@@ -346,8 +350,9 @@ impl TokenProvider {
     }
 }
 
-/// Returns which of the `supported` classes of Kafka's package a key names. `None` if the key is not set. Any
-/// other class is refused, also one with the same name in another package.
+/// Returns the entry of `supported` that the setting `key` names, or `None` if it is not set. The entries are
+/// relative to Kafka's OAuth package. Any other class is refused, even one with the same name in another
+/// package.
 fn class<'a>(
     get: Lookup<'_>,
     key: &'static str,
@@ -397,7 +402,7 @@ fn provider_tls(module: &LoginModule) -> TlsConfig {
 mod tests {
     use super::*;
 
-    /// Returns the seconds after which a token is replaced, with these values of `sasl.login.refresh.*`.
+    /// Returns the seconds after which a token is refreshed, given these values of `sasl.login.refresh.*`.
     fn after(settings: &[(&str, &str)], lifetime: i64, random: u64) -> i64 {
         let get = |key: &str| {
             let name = key.strip_prefix("sasl.login.refresh.")?;

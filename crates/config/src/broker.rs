@@ -1,4 +1,4 @@
-//! The typed configuration of a process.
+//! The typed configuration of a node, whether it is a broker, a controller or both.
 
 mod cross;
 
@@ -27,9 +27,10 @@ use crate::{
 };
 
 fields! {
-    /// The configuration of a process. Fields have the names and units of their keys.
+    /// The configuration of a node. Fields take their names and units from the settings that they are read
+    /// from.
     BrokerConfig(from: Reader<'_>) {
-        /// The values behind the fields.
+        /// The untyped values from which the other fields were read.
         layers: Layers = { from.layers.clone() };
         /// `node.id`, or -1 if it is not set.
         node_id: i32 = { from.layers.maybe_number("node.id").map_or(-1, |id| id as i32) };
@@ -42,7 +43,7 @@ fields! {
         http_address: Option<String> = "ottla.http.address";
         metrics_groups_max_bytes: i64 = "ottla.metrics.groups.max.bytes";
         telemetry_max_bytes: i32 = "telemetry.max.bytes";
-        /// `listeners` and related keys.
+        /// `listeners` and related settings.
         listeners: Listeners = { Listeners::read(from) };
         /// `sasl.*` of all listeners.
         sasl: SaslConfig = { SaslConfig::read(from) };
@@ -52,9 +53,9 @@ fields! {
         controller: ControllerConfig = { ControllerConfig::read(from) };
         /// `delegation.token.*`.
         tokens: DelegationTokens = { DelegationTokens::read(from) };
-        /// `ottla.memory.bytes` and its parts.
+        /// `ottla.memory.bytes` and its division into memory pools.
         memory: MemoryBudget = { MemoryBudget::read(from.layers) };
-        /// Log dirs.
+        /// Log directories.
         dirs: Dirs = { Dirs::read(from) };
         /// `log.cleaner.*`.
         cleaner: CleanerConfig = { CleanerConfig::read(from) };
@@ -70,13 +71,13 @@ fields! {
         sockets: Sockets = { Sockets::read(from) };
         /// `max.connections*`.
         connections: ConnectionLimits = { ConnectionLimits::read(from) };
-        /// Window of the quotas of clients.
+        /// Sampling windows of client quotas.
         quotas: QuotaWindow = { QuotaWindow::read(from) };
         /// The authorizer, which enforces ACLs.
         authorizer: AuthorizerConfig = { AuthorizerConfig::read(from) };
         /// Creation and deletion of topics.
         new_topics: NewTopics = { NewTopics::read(from) };
-        /// Configuration of topics without values of their own. For other topics, use [`topic`](Self::topic).
+        /// Configuration of topics without overrides. For other topics, use [`topic`](Self::topic).
         topic_defaults: Arc<TopicConfig> = { Arc::new(TopicConfig::resolve(&Overrides::new(), from.layers)) };
         /// `group.*`.
         groups: GroupLimits = { GroupLimits::read(from) };
@@ -95,7 +96,7 @@ fields! {
         max_incremental_fetch_session_cache_slots: i32 = "max.incremental.fetch.session.cache.slots";
         max_request_partition_size_limit: i32 = "max.request.partition.size.limit";
         replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms";
-        /// Fetches from leaders.
+        /// Settings for fetching from leaders as a follower.
         replica_fetch: ReplicaFetch = { ReplicaFetch::read(from) };
         /// Throttled replication (KIP-73).
         replication_throttle: ReplicationThrottle = { ReplicationThrottle::read(from) };
@@ -103,7 +104,7 @@ fields! {
         controlled_shutdown_enable: bool = "controlled.shutdown.enable";
         broker_session_timeout_ms: i32 = "broker.session.timeout.ms";
         initial_broker_registration_timeout_ms: i32 = "initial.broker.registration.timeout.ms";
-        /// Rules that dynamic values break. Empty without dynamic values.
+        /// Validation rules that the dynamic configs violate. Empty if there are no dynamic configs.
         broken: Vec<Rule> = { Vec::new() };
     }
 }
@@ -145,11 +146,12 @@ pub struct Voter {
 }
 
 fields! {
-    /// `replica.fetch.*` and related keys.
+    /// `replica.fetch.*` and related settings.
     ReplicaFetch(from: Reader<'_>) {
         fetchers: u32 = "num.replica.fetchers";
         max_bytes: i32 = "replica.fetch.max.bytes";
-        /// True if the operator has chosen `max_bytes`. It then also limits partitions with a backlog.
+        /// True if the operator has set `max_bytes` explicitly, in which case it also limits fetches of
+        /// partitions that are catching up.
         max_bytes_is_set: bool = { from.number_if_set("replica.fetch.max.bytes").is_some() };
         min_bytes: i32 = "replica.fetch.min.bytes";
         wait_max_ms: i32 = "replica.fetch.wait.max.ms";
@@ -171,7 +173,8 @@ fields! {
 }
 
 fields! {
-    /// The time over which the use of quotas is averaged: a number of samples, and their length.
+    /// The windows over which quota usage and throttle times are averaged, each as a number of samples and
+    /// the length of a sample.
     QuotaWindow(from: Reader<'_>) {
         samples: usize = "quota.window.num";
         sample_seconds: i32 = "quota.window.size.seconds";
@@ -180,10 +183,10 @@ fields! {
     }
 }
 
-/// When an acks=all write is synced before it is acknowledged: `ottla.acks.all.fsync`.
+/// `ottla.acks.all.fsync`: in which cases an acks=all write is synced to disk before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcksAllFsync {
-    /// If this broker is the only in-sync replica. Then its disk has the only copy.
+    /// Only if this broker is the sole member of the ISR, because its disk then holds the only copy.
     Alone,
     /// Always.
     Always,
@@ -202,15 +205,15 @@ impl FromValue for AcksAllFsync {
 }
 
 fields! {
-    /// Log dirs and their maintenance.
+    /// Log directories and their maintenance.
     Dirs(from: Reader<'_>) {
         /// `log.dirs`, or `log.dir` if `log.dirs` is not set. At least one directory, without duplicates.
         log_dirs: Vec<String> = { from.layers.log_dirs() };
         /// `metadata.log.dir`, or the first of `log_dirs`.
         metadata_log_dir: String = { read_metadata_log_dir(from.layers) };
-        /// Log dirs that take no new replicas (KIP-1066). `*` stands for all.
+        /// Log directories that receive no new replicas (KIP-1066). `*` means all of them.
         cordoned: Vec<String> = "cordoned.log.dirs";
-        /// Bytes per second that all moves between log dirs may copy.
+        /// Combined limit for all replica moves between log directories, in bytes per second.
         move_rate: i64 = "replica.alter.log.dirs.io.max.bytes.per.second";
         /// `num.recovery.threads.per.data.dir`. `None` if the broker chooses the number.
         recovery_threads: Option<usize> = { read_recovery_threads(from.layers) };
@@ -220,11 +223,11 @@ fields! {
         log_retention_check_interval_ms: i64 = "log.retention.check.interval.ms";
         acks_all_fsync: AcksAllFsync = "ottla.acks.all.fsync";
         hang_timeout_ms: i64 = "ottla.log.dir.hang.timeout.ms";
-        /// Bytes per second for each log dir. 0 turns the scrub off.
+        /// Bytes per second for each log directory. 0 turns scrubbing off.
         scrub_rate: i64 = "ottla.log.scrub.bytes.per.second";
         scrub_interval_ms: i64 = "ottla.log.scrub.interval.ms";
         verify_interval_ms: i64 = "ottla.log.verify.interval.ms";
-        /// Each log dir has a cache of this size.
+        /// Each log directory has its own cache of this size.
         tail_cache_bytes: i64 = "ottla.tail.cache.bytes";
     }
 }
@@ -239,7 +242,8 @@ fields! {
         send_buffer_bytes: i32 = "socket.send.buffer.bytes";
         /// Maximum size of a frame.
         request_max_bytes: i32 = "socket.request.max.bytes";
-        /// The same, before the memory budget has lowered it.
+        /// The configured maximum size of a frame, which the memory budget may have lowered in
+        /// `request_max_bytes`.
         wanted_request_max_bytes: usize = { memory::wanted_request_max(from.layers) };
         /// `queued.max.request.bytes`. `None` if the broker chooses the limit.
         queued_max_request_bytes: Option<i64> = {
@@ -263,7 +267,7 @@ fields! {
         max_connections_per_ip_overrides: Vec<(String, i32)> = { read_connection_overrides(from) };
         /// Negative for no limit.
         connections_max_idle_ms: i64 = "connections.max.idle.ms";
-        /// The answer to a failed authentication comes after this time.
+        /// Delay before the response to a failed authentication.
         failed_authentication_delay_ms: i32 = "connection.failed.authentication.delay.ms";
     }
 }
@@ -324,10 +328,11 @@ fields! {
 }
 
 impl BrokerConfig {
-    /// Reads a configuration and checks that its keys fit together.
+    /// Reads a configuration and checks that its settings are consistent with each other.
     ///
     /// # Errors
-    /// Every broken rule. [`crate::load`] has checked types and ranges of single keys before.
+    /// Every violated validation rule. The types and ranges of individual values are not checked here,
+    /// because [`crate::load`] has already done that.
     pub fn resolve(layers: &Layers) -> Result<Self, Vec<Rule>> {
         let mut from = Reader { layers, rules: Vec::new() };
         let config = Self::read(&mut from);
@@ -335,17 +340,18 @@ impl BrokerConfig {
         if from.rules.is_empty() { Ok(config) } else { Err(from.rules) }
     }
 
-    /// Reads a configuration whose keys need not fit together, for tests and the simulation.
+    /// Reads a configuration without checking its consistency, for tests and the simulation.
     pub fn unchecked(settings: Settings) -> Self {
         let layers = Layers::fixed_only(settings);
         Self::read(&mut Reader { layers: &layers, rules: Vec::new() })
     }
 
-    /// Returns the configuration with new dynamic values (KIP-226). `cluster` has the values for all brokers,
-    /// `broker` those for this broker. Returns the same `Arc` if the values have not changed.
+    /// Returns the configuration of a running broker after its dynamic configs have changed (KIP-226).
+    /// `cluster` holds the cluster-wide defaults, and `broker` the configs of this broker. Returns the same
+    /// `Arc` if nothing has changed.
     ///
-    /// The values were checked when they were set. See [`start_with`](Self::start_with) for values that do
-    /// not fit. As in Kafka, a listener keeps its address until the next start.
+    /// The values were validated when they were set; see [`start_with`](Self::start_with) for those that are
+    /// no longer valid. As in Kafka, an open listener keeps its address until the next restart.
     pub fn reconfigure(self: &Arc<Self>, cluster: &Overrides, broker: &Overrides) -> Arc<Self> {
         if self.layers.has_dynamic(cluster, broker) {
             return Arc::clone(self);
@@ -355,14 +361,17 @@ impl BrokerConfig {
         Arc::new(next)
     }
 
-    /// Returns the configuration for a start with dynamic values that were set earlier.
+    /// Returns the configuration to start with, given the dynamic configs that were stored earlier.
     ///
-    /// The file may have changed since. A value that no longer fits its key is ignored. If the listeners or
-    /// their logins break a rule now, they are those of `self`. [`broken`](Self::broken) has the reasons.
+    /// The configuration file may have changed since they were stored, so they are validated again. A value
+    /// that is no longer valid for its setting is ignored. If the listeners or their SASL settings now
+    /// violate a rule, those of `self` are used instead, and [`broken`](Self::broken) lists the violations.
     ///
-    /// Config providers read the secrets behind placeholders now, so callers check permissions first.
+    /// This call makes the config providers read the secrets that placeholders refer to, so callers must
+    /// check permissions first.
     ///
-    /// The authorizer keeps its settings. Kafka accepts dynamic values for them, but never uses them.
+    /// The authorizer keeps its static settings, because Kafka accepts dynamic configs for them but never
+    /// applies them.
     #[must_use]
     pub fn start_with(&self, cluster: &Overrides, broker: &Overrides) -> Self {
         let mut layers = Layers::new(Arc::clone(&self.layers.fixed), cluster.clone(), broker.clone());
@@ -383,15 +392,15 @@ impl BrokerConfig {
         next
     }
 
-    /// Returns the partitions and the replication factor of a topic that this broker creates by itself. Each
-    /// is -1 if its key is not set, so that the controller's value applies.
+    /// Returns the partition count and the replication factor for an auto-created topic. Each is -1 if it is
+    /// not set on this broker, so that the controller's default applies.
     pub fn auto_created_counts(&self) -> (i32, i16) {
         let if_set = |key, value| if self.layers.set_text(key).is_some() { value } else { -1 };
         let factor = if_set("default.replication.factor", self.new_topics.default_replication_factor);
         (if_set("num.partitions", self.new_topics.num_partitions), i16::try_from(factor).unwrap_or(i16::MAX))
     }
 
-    /// Resolves the configuration of a topic. `own` has the values that were set on the topic.
+    /// Resolves the configuration of a topic. `own` holds the topic's overrides.
     pub fn topic(&self, own: &Overrides) -> Arc<TopicConfig> {
         if own.is_empty() {
             return Arc::clone(&self.topic_defaults);
@@ -443,7 +452,8 @@ fn read_bootstrap_servers(from: &mut Reader<'_>) -> Vec<(String, u16)> {
     servers
 }
 
-/// Kafka's sample file sets the key to its default. So that value is no decision of the operator.
+/// Treats the default value as unset, because Kafka's sample file sets it explicitly, so it does not show
+/// that the operator chose it.
 fn read_recovery_threads(layers: &Layers) -> Option<usize> {
     const DEFAULT: usize = 2;
     usize::try_from(layers.number("num.recovery.threads.per.data.dir")).ok().filter(|n| *n != DEFAULT)

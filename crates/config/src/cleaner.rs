@@ -3,7 +3,7 @@
 use crate::{fields::fields, reader::Reader};
 
 fields! {
-    /// `log.cleaner.*`, except the defaults of topics. Sizes and rates are in bytes.
+    /// `log.cleaner.*`, except those that are defaults for topic configs. Sizes and rates are in bytes.
     CleanerConfig(from: Reader<'_>) {
         enable: bool = "log.cleaner.enable";
         threads: i32 = "log.cleaner.threads";

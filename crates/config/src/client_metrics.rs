@@ -19,7 +19,7 @@ pub enum ClientProperty {
     SourcePort,
 }
 
-/// A condition for clients, as in `client_id=billing-.*`.
+/// One entry of a subscription's `match` list, such as `client_id=billing-.*`.
 #[derive(Clone, Debug)]
 pub struct ClientCondition {
     /// The property.
@@ -34,7 +34,7 @@ pub struct Subscription {
     pub metrics: Vec<String>,
     /// `interval.ms`: time between two pushes.
     pub interval_ms: i32,
-    /// `match`: conditions that a client must fulfil. Each property occurs once.
+    /// `match`: the conditions that a client must meet, at most one per property.
     pub conditions: Vec<ClientCondition>,
 }
 
@@ -70,8 +70,8 @@ impl ClientCondition {
 }
 
 impl Subscription {
-    /// Reads the values of a subscription. Returns `None` if one of them is invalid. The controller refuses
-    /// such values, but Kafka's controllers accept more patterns.
+    /// Reads the configs of a subscription. Returns `None` if one of them is invalid. Ottla's controller
+    /// refuses such values, but a Kafka controller may have stored them, because it accepts more patterns.
     #[must_use]
     pub fn read(values: &Overrides) -> Option<Self> {
         let value = |name| {
@@ -87,7 +87,7 @@ impl Subscription {
         let mut conditions: Vec<ClientCondition> = Vec::new();
         for pattern in patterns {
             let condition = ClientCondition::parse(&pattern)?;
-            // The last condition for a property counts.
+            // If a property occurs several times, the last condition wins.
             conditions.retain(|known| known.property != condition.property);
             conditions.push(condition);
         }

@@ -18,26 +18,27 @@ fields! {
         login_listener: Option<String> = {
             from.layers.text("ottla.console.login.listener").filter(|name| !name.is_empty())
         };
-        /// `ottla.console.path.prefix`: empty, or a path without a slash at its end.
+        /// `ottla.console.path.prefix`: empty, or a path without a trailing slash.
         path_prefix: String = { path_prefix(from) };
         /// `ottla.console.schema.registry.*`. `None` if the console uses this node's registry, or none.
         outside_registry: Option<OutsideRegistry> = { outside_registry(from) };
     }
 }
 
-/// A schema registry that the console reaches by HTTP.
+/// An external schema registry that the console queries over HTTP.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutsideRegistry {
-    /// The start of all URLs. Its path has no query, and no slash at its end.
+    /// The base URL. Its path has no query and no trailing slash.
     pub address: WebAddress,
-    /// The login, as `user:password`.
+    /// The credentials, as `user:password`.
     pub login: Option<Secret>,
     /// The settings for `https`.
     pub tls: TlsConfig,
 }
 
 impl ConsoleConfig {
-    /// The name in the prefix of the console's own TLS settings, as if it were a listener.
+    /// The pseudo listener name under which the console's TLS settings are configured
+    /// (`listener.name.console.*`).
     pub const LISTENER: &str = "CONSOLE";
 }
 
@@ -45,7 +46,8 @@ fn mode(from: &Reader<'_>) -> String {
     from.layers.text("ottla.console.mode").unwrap_or_default()
 }
 
-/// Reads the prefix. Its characters need no escapes in URLs, HTML, cookies and the patterns of routes.
+/// Reads the path prefix. Only characters that need no escaping in URLs, HTML, cookies and route patterns are
+/// allowed.
 fn path_prefix(from: &mut Reader<'_>) -> String {
     const KEY: &str = "ottla.console.path.prefix";
     let text = from.layers.text(KEY).unwrap_or_default();
@@ -55,7 +57,7 @@ fn path_prefix(from: &mut Reader<'_>) -> String {
             && part.chars().all(|it| it.is_ascii_alphanumeric() || "-._~".contains(it))
     };
     if !prefix.is_empty() && !prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain)) {
-        let remedy = "use a path such as /tools/kafka, with letters, digits and the signs - . _ ~";
+        let remedy = "use a path such as /tools/kafka, with letters, digits and the characters - . _ ~";
         from.rules.push(Rule::new(KEY, format!("{text:?} is not a plain absolute path"), remedy));
     }
     prefix.to_owned()
@@ -69,13 +71,13 @@ fn outside_registry(from: &mut Reader<'_>) -> Option<OutsideRegistry> {
     let login = text(LOGIN).map(Secret);
     let location = text("ottla.console.schema.registry.ca.location");
     if login.as_ref().is_some_and(|login| !login.0.contains(':')) {
-        from.rules.push(Rule::new(LOGIN, "the login has no colon", "write it as user:password"));
+        from.rules.push(Rule::new(LOGIN, "the value has no colon", "write it as user:password"));
     }
-    // The URL may have a password, so no error repeats a part of it.
+    // The URL may contain a password, so the error quotes no part of it.
     let mut address = match Location::parse(&url) {
         Ok(Location::Web(address)) if !url.contains(['?', ',', '@']) => address,
         _ => {
-            let remedy = format!("use one URL such as https://registry:8081, and put a login into {LOGIN}");
+            let remedy = format!("use one URL such as https://registry:8081, and put credentials in {LOGIN}");
             from.rules.push(Rule::new(URL, "the value is not a plain URL of a web server", remedy));
             return None;
         }

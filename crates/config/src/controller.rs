@@ -11,7 +11,7 @@ fields! {
         unclean_recovery_timeout_ms: i64 = "ottla.unclean.recovery.timeout.ms";
         quota_samples: usize = "controller.quota.window.num";
         quota_sample_seconds: i32 = "controller.quota.window.size.seconds";
-        /// `metadata.max.idle.interval.ms`. `None` if the controller writes no empty records.
+        /// `metadata.max.idle.interval.ms`. `None` if the controller writes no no-op records.
         max_idle_interval_ms: Option<i64> = {
             from.number_if_set("metadata.max.idle.interval.ms").filter(|ms| *ms > 0)
         };
@@ -21,7 +21,7 @@ fields! {
 fields! {
     /// `delegation.token.*` (KIP-48).
     DelegationTokens(from: Reader<'_>) {
-        /// `delegation.token.secret.key`. `None` if the cluster has no delegation tokens.
+        /// `delegation.token.secret.key`. `None` if delegation tokens are disabled.
         secret: Option<Secret> = { read_secret(from) };
         max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms";
         expiry_time_ms: i64 = "delegation.token.expiry.time.ms";
@@ -30,13 +30,13 @@ fields! {
 }
 
 impl DelegationTokens {
-    /// Returns the text of the secret. `None` if the cluster has no delegation tokens.
+    /// Returns the secret key, or `None` if delegation tokens are disabled.
     pub fn secret_text(&self) -> Option<&str> {
         self.secret.as_ref().map(|secret| secret.0.as_str())
     }
 }
 
-/// Returns the secret of the configuration file. Dynamic values cannot set it.
+/// Reads the secret key from the static configuration, because dynamic configs cannot set it.
 fn read_secret(from: &Reader<'_>) -> Option<Secret> {
     let text = from.layers.fixed.text("delegation.token.secret.key");
     text.filter(|text| !text.is_empty()).map(|text| Secret(text.to_owned()))

@@ -1,6 +1,7 @@
-//! Builds the [`Layers`] of a broker, including the values that are derived from other keys.
+//! Builds the [`Layers`] of a broker, including the values that are derived from other settings.
 //!
-//! The memory budget and tiered storage read the layers, so their contributions are added here, above them.
+//! These constructors are not in `settings.rs`, because they depend on the modules for the memory budget and
+//! tiered storage, which in turn depend on `settings.rs`.
 
 use std::sync::Arc;
 
@@ -12,14 +13,15 @@ use crate::{
 };
 
 impl Layers {
-    /// Combines the layers. Leaves out the dynamic values that brokers ignore.
+    /// Combines the layers, leaving out the dynamic configs that brokers ignore.
     pub fn new(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
         let mut layers = Self::merge(fixed, cluster, broker);
         layers.derived = MemoryBudget::read(&layers).derived_values(&layers);
         layers
     }
 
-    /// Returns layers without dynamic values. The URL of a store turns tiered storage on by default.
+    /// Returns layers without dynamic configs. If a remote storage URL is set, tiered storage is enabled by
+    /// default.
     pub fn fixed_only(mut fixed: Settings) -> Self {
         remote::imply_switch(&mut fixed);
         Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())

@@ -9,17 +9,17 @@ use crate::{
     value::Value,
 };
 
-/// The layer that a value comes from, with its number in the protocol.
+/// The layer that a value comes from. The discriminants are those of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
     /// Set on the topic.
     DynamicTopic = 1,
-    /// Dynamic value of the broker.
+    /// Dynamic config of this broker.
     DynamicBroker = 2,
-    /// Dynamic value of all brokers.
+    /// Dynamic cluster-wide default for all brokers.
     DynamicDefaultBroker = 3,
-    /// Set at the start of the broker: by file, environment or argument.
+    /// Set at broker startup, by the file, an environment variable or an argument.
     StaticBroker = 4,
     /// Not set.
     Default = 5,
@@ -36,8 +36,8 @@ pub enum ConfigSource {
 pub struct ConfigSynonym {
     /// The key that was set.
     pub name: String,
-    /// The value. `None` if it is sensitive. Kafka shows values of brokers as they were written, and values
-    /// of other resources as they were parsed.
+    /// The value, or `None` if it is sensitive. Kafka shows broker configs as they were written, and the
+    /// configs of other resources in their parsed form.
     pub value: Option<String>,
     /// The layer.
     pub source: ConfigSource,
@@ -120,11 +120,11 @@ pub fn describe_broker(layers: &Layers) -> Vec<ConfigEntry> {
     names.into_iter().map(|name| broker_entry(name, layers)).collect()
 }
 
-/// Describes the dynamic values of all brokers, which belong to the broker resource with the empty name.
+/// Describes the cluster-wide dynamic defaults, which belong to the broker resource with the empty name.
 pub fn describe_broker_default(layers: &Layers) -> Vec<ConfigEntry> {
     let entries = layers.cluster.keys().map(|name| {
         let mut entry = broker_entry(name, layers);
-        // Kafka does not parse these values. It shows them as written.
+        // Kafka shows these values as written, without parsing them.
         entry.value = (!entry.is_sensitive).then(|| layers.cluster[name].to_string());
         entry.synonyms.retain(|synonym| synonym.source == ConfigSource::DynamicDefaultBroker);
         entry.source = ConfigSource::DynamicDefaultBroker;
@@ -159,15 +159,15 @@ fn broker_entry(name: &str, layers: &Layers) -> ConfigEntry {
     entry
 }
 
-/// Returns the own value of a topic, group or subscription as a synonym. Kafka shows these values parsed (`7`
-/// for ` 007 `). A stored value that does not fit its key is shown as written.
+/// Returns the value that is set on the topic, group or subscription itself, as a synonym. Kafka shows such
+/// values in their parsed form (`7` for ` 007 `). A stored value that is invalid is shown as written.
 fn own_value(key: &Key, overrides: &Overrides, source: ConfigSource) -> Option<ConfigSynonym> {
     let text = overrides.get(key.name)?;
     let value = Value::parse(key, text).map_or_else(|_| text.to_string(), |value| value.to_string());
     Some(ConfigSynonym { name: key.name.to_owned(), value: Some(value), source })
 }
 
-/// Builds an entry. The resource's own value comes before the values of the broker (`below`).
+/// Builds an entry whose synonyms are the resource's own value, followed by the broker's values (`below`).
 fn entry(
     key: &Key,
     value: Option<Value>,
@@ -191,7 +191,7 @@ fn entry(
     }
 }
 
-/// Keys that only have dynamic values in Kafka, so that no defaults are shown.
+/// Settings that Kafka only has as dynamic configs, so it shows no default for them.
 const DYNAMIC_ONLY: [&str; 3] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
@@ -200,9 +200,8 @@ const DYNAMIC_ONLY: [&str; 3] = [
 
 /// Returns the values of a broker key and its synonyms in all layers.
 ///
-/// The layer with the highest precedence comes first. As in Kafka, synonyms before the key's own first value
-/// are left out.
-/// The list is empty if the key has no value.
+/// The layer with the highest precedence comes first. As in Kafka, synonyms that precede the first value of
+/// the key itself are left out, so the list is empty if the key has no value.
 fn broker_synonyms(name: &str, layers: &Layers) -> Vec<ConfigSynonym> {
     let names = synonyms::of_broker_key(name);
     let mut found: Vec<ConfigSynonym> = Vec::new();

@@ -1,4 +1,4 @@
-//! Durations in the notation of ISO 8601, as Java's `Duration.parse` reads them.
+//! Parses ISO 8601 durations as Java's `Duration.parse` does.
 
 /// Parses `PnDTnHnMn.nS`, in upper or lower case. Returns milliseconds, or `None` if the text is malformed.
 pub fn java_duration_ms(text: &str) -> Option<i64> {
@@ -14,13 +14,14 @@ pub fn java_duration_ms(text: &str) -> Option<i64> {
     total.checked_mul(sign)
 }
 
-/// Returns the milliseconds of the offset reset `by_duration:PnDTnHnMn.nS` (KIP-1106). `None` for other
-/// texts, and for negative durations.
+/// Returns the milliseconds of the offset reset strategy `by_duration:PnDTnHnMn.nS` (KIP-1106). `None` for
+/// any other text, and for negative durations.
 pub fn reset_duration_ms(text: &str) -> Option<i64> {
     java_duration_ms(text.strip_prefix("by_duration:")?).filter(|ms| *ms >= 0)
 }
 
-/// Adds numbers with units, in the order of `units`. Each unit may be missing.
+/// Sums components such as `1H30M` in milliseconds. They must appear in the order of `units`, and each is
+/// optional.
 fn parts(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
     let mut total = 0_i64;
     for (unit, millis) in units {

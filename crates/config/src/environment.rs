@@ -1,7 +1,9 @@
-//! Maps `KAFKA_*` variables to keys, as the images of Apache, Confluent, Bitnami and wurstmeister do.
+//! Maps `KAFKA_*` environment variables to settings, as the Docker images of Apache, Confluent, Bitnami and
+//! wurstmeister do (ADR 0072).
 //!
-//! `tables` has the variables. `bitnami` makes keys for logins and TLS. `zookeeper` serves a single broker
-//! with ZooKeeper, and refuses several. ADR 0072 has the reasons.
+//! `tables` lists the variables that need special treatment. `bitnami` derives SASL and TLS settings from
+//! Bitnami's variables. `zookeeper` converts the configuration of a single ZooKeeper-based broker, and
+//! refuses that of a broker in a larger cluster.
 
 pub(crate) mod bitnami;
 mod tables;
@@ -21,7 +23,7 @@ use crate::{
     table,
 };
 
-/// Beginning of Bitnami's variables for keys.
+/// Prefix of the variables that set a key in Bitnami's image.
 const CFG: &str = "KAFKA_CFG_";
 
 /// Returns the key that a variable sets, if any. `_` means `.`, `__` means `_`, and `___` means `-`.
@@ -41,14 +43,14 @@ pub fn key_of(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix(CFG).or_else(|| variable.strip_prefix("KAFKA_"))?;
     let mut key = rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_");
     if variable.starts_with(CFG) {
-        // Bitnami's image knows the two usual listener names with an underscore.
+        // Bitnami's image keeps the underscore in the listener names `SASL_SSL` and `SASL_PLAINTEXT`.
         key = key.replace("name.sasl.ssl.", "name.sasl_ssl.");
         key = key.replace("name.sasl.plaintext.", "name.sasl_plaintext.");
     }
     (!key.is_empty()).then_some(key)
 }
 
-/// Sets the keys that the variables name. Bitnami's names override the plain ones.
+/// Applies the variables to `into`. Bitnami's `KAFKA_CFG_*` variables override the plain `KAFKA_*` ones.
 pub(crate) fn read(environment: &[(String, String)], into: &mut Flat) {
     let is_renamed = |variable: &str| RENAMED.iter().any(|(name, _)| *name == variable);
     let mut ranked: Vec<_> = environment.iter().collect();
@@ -68,7 +70,7 @@ pub(crate) fn read(environment: &[(String, String)], into: &mut Flat) {
     }
 }
 
-/// Returns an error for each variable for security, identity or storage that would have no effect.
+/// Returns an error for each variable that concerns security, identity or storage but would have no effect.
 pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
     let refusal = |(key, setting): (&str, &crate::Setting)| {
         let Origin::Variable(variable) = &setting.origin else { return None };
@@ -91,9 +93,9 @@ pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
         }
         let remedy = match meant {
             Some(meant) => format!("write {} instead, or remove the variable", variable_of(&meant)),
-            None => "remove the variable, or write a key of docs/CONFIG.md instead".to_owned(),
+            None => "remove the variable, or use a setting from docs/CONFIG.md instead".to_owned(),
         };
-        let problem = format!("the key {key} is unknown, and seems to be for security, identity or storage");
+        let problem = format!("{key} is unknown, but seems to affect security, identity or storage");
         Some(refuse(variable, problem, remedy))
     };
     settings.iter().filter_map(refusal).flat_map(|errors| errors.0).collect()
@@ -104,9 +106,9 @@ fn is_guarded(key: &str) -> bool {
     GUARDED.iter().any(|word| key.contains(&format!(".{word}.")))
 }
 
-/// Returns the known key that an unknown key probably stands for.
+/// Returns the known key that was probably meant by an unknown one.
 fn meant_key(settings: &Settings, key: &str) -> Option<String> {
-    // Underscores in the name of a listener, and hyphens in that of a mechanism, have become dots.
+    // `key_of` has turned underscores in listener names and hyphens in mechanism names into dots.
     let mut repaired = key.replace(".scram.sha.", ".scram-sha-");
     for listener in
         endpoints(settings, "listeners").iter().chain(&endpoints(settings, "advertised.listeners"))
@@ -133,22 +135,23 @@ fn filled<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
     settings.text(key).map(str::trim).filter(|text| !text.is_empty())
 }
 
-/// Returns the entries of a key that has a list.
+/// Returns the non-empty entries of a comma-separated list.
 fn entries<'a>(settings: &'a Settings, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     settings.text(key).unwrap_or_default().split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
-/// Returns the valid entries of a key that has listeners.
+/// Parses a list of listeners, skipping malformed entries.
 fn endpoints(settings: &Settings, key: &str) -> Vec<Endpoint> {
     entries(settings, key).filter_map(Endpoint::parse).collect()
 }
 
-/// Returns the path of the login file for SASL, which `KAFKA_OPTS` gives to Kafka's JVM.
+/// Returns the path of the JAAS file, which Kafka's JVM gets as a system property, usually in `KAFKA_OPTS`.
 pub fn login_file(environment: &[(String, String)]) -> Option<&str> {
     jvm::property(environment, "java.security.auth.login.config")
 }
 
-/// Returns the path of the Kerberos configuration, which `KAFKA_OPTS` gives to Kafka's JVM.
+/// Returns the path of the Kerberos configuration, which Kafka's JVM gets as a system property, usually in
+/// `KAFKA_OPTS`.
 pub fn kerberos_config(environment: &[(String, String)]) -> Option<&str> {
     jvm::property(environment, "java.security.krb5.conf")
 }

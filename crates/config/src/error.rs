@@ -1,11 +1,11 @@
-//! Errors of a configuration, each with its place and a remedy.
+//! Configuration errors. Each says where the value was set and how to fix it.
 
 use crate::origin::Origin;
 
 /// An error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A line of the file is not properties syntax.
+    /// A line of the properties file has a malformed Unicode escape.
     #[error(
         "{path}:{line}: \\u must be followed by four hexadecimal digits; write \\\\u for a backslash and a u"
     )]
@@ -15,18 +15,18 @@ pub enum ConfigError {
         /// The line, from 1.
         line: usize,
     },
-    /// The login file (`java.security.auth.login.config`) is malformed.
+    /// The JAAS file (`java.security.auth.login.config`) is malformed.
     #[error("{path}: {problem}; write CONTEXT {{ CLASS required NAME=\"VALUE\"; }};")]
     LoginFile {
         /// The file.
         path: String,
-        /// Description of the first mistake.
+        /// Description of the first syntax error.
         problem: String,
     },
     /// An argument of `--override` is not `key=value`.
     #[error("--override {0}: expected key=value, for example --override log.dirs=/var/lib/ottla")]
     Argument(String),
-    /// One value does not fit its key.
+    /// A value has the wrong type or is out of range.
     #[error("{origin}: {key}=\"{value}\": {problem}; {remedy}")]
     Value {
         /// The key.
@@ -40,7 +40,7 @@ pub enum ConfigError {
         /// Advice for the operator.
         remedy: String,
     },
-    /// Keys contradict each other, or a required key is missing.
+    /// Settings contradict each other, or a required setting is missing.
     #[error("{place}: {problem}; {remedy}", problem = .problem.trim_end_matches('.'))]
     Rule {
         /// Origin, name and value of the key to change. Only the name if the key was not set.

@@ -1,4 +1,4 @@
-//! Declares typed configurations: one line binds a field to its key.
+//! A macro that declares typed configuration structs, with one line that binds each field to its setting.
 
 use crate::value::Value;
 
@@ -29,7 +29,7 @@ macro_rules! fields {
 }
 pub(crate) use fields;
 
-/// The type of a field, made from the value of its key. `None` means that the value is null.
+/// Converts the value of a setting to the type of a field. `None` means that the value is null.
 pub(crate) trait FromValue {
     fn from_value(value: Option<Value>) -> Self;
 }
@@ -84,7 +84,7 @@ impl FromValue for bool {
     }
 }
 
-/// Empty texts become `None`.
+/// An empty string becomes `None`.
 impl FromValue for Option<String> {
     fn from_value(value: Option<Value>) -> Self {
         value.map(|value| value.to_string()).filter(|text| !text.is_empty())

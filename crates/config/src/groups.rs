@@ -8,7 +8,8 @@ pub(crate) const STREAMS_ASSIGNORS: &str = "group.streams.assignors";
 pub(crate) const SHARE_ASSIGNORS: &str = "group.share.assignors";
 pub(crate) const MAX_BACKOFF: &str = "group.share.max.release.backoff.ms";
 
-/// Kafka's own assignors: key, name, and class in the package `org.apache.kafka.coordinator.group`.
+/// Kafka's built-in assignors, as the setting that lists each, its short name, and its class relative to the
+/// package `org.apache.kafka.coordinator.group`.
 const ASSIGNORS: [(&str, &str, &str); 4] = [
     (CONSUMER_ASSIGNORS, "uniform", "assignor.UniformAssignor"),
     (CONSUMER_ASSIGNORS, "range", "assignor.RangeAssignor"),
@@ -17,7 +18,7 @@ const ASSIGNORS: [(&str, &str, &str); 4] = [
 ];
 
 fields! {
-    /// `group.*`. Fields without a kind of group belong to the classic protocol.
+    /// `group.*`. Fields that do not name a group type apply to classic groups.
     GroupLimits(from: Reader<'_>) {
         initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms";
         min_session_timeout_ms: i32 = "group.min.session.timeout.ms";
@@ -37,7 +38,7 @@ fields! {
 fields! {
     /// `group.consumer.*`.
     ConsumerGroupLimits(from: Reader<'_>) {
-        /// Times and limits.
+        /// Timeouts, intervals and the maximum size.
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "consumer") };
         /// `group.consumer.assignors`, each by its name: `uniform` or `range`.
         assignors: Vec<&'static str> = { assignors(from.layers, CONSUMER_ASSIGNORS) };
@@ -52,7 +53,7 @@ fields! {
 fields! {
     /// `group.streams.*`.
     StreamsGroupLimits(from: Reader<'_>) {
-        /// Times and limits.
+        /// Timeouts, intervals and the maximum size.
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "streams") };
         initial_rebalance_delay_ms: i32 = "group.streams.initial.rebalance.delay.ms";
         /// `group.streams.num.standby.replicas`.
@@ -63,7 +64,7 @@ fields! {
             Bounded::read(from.layers, "streams", "task.offset.interval.ms")
         };
         acceptable_recovery_lag: i64 = "group.streams.acceptable.recovery.lag";
-        /// Only Kafka's plug-in for memory is valid.
+        /// Only Kafka's in-memory plug-in is accepted.
         description_plugin: Option<String> = "group.streams.topology.description.plugin.class";
     }
 }
@@ -71,7 +72,7 @@ fields! {
 fields! {
     /// `group.share.*` and `errors.deadletterqueue.*`.
     ShareGroupLimits(from: Reader<'_>) {
-        /// Times and limits of members.
+        /// Timeouts, intervals and the maximum size.
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "share") };
         /// True if the operator has set `group.share.assignment.interval.ms`, even to its default.
         is_assignment_interval_set: bool = {
@@ -94,7 +95,8 @@ fields! {
     }
 }
 
-/// Keys that consumer, Streams and share groups all have, behind a prefix such as `group.consumer.`.
+/// Settings that consumer, Streams and share groups have in common, each under its own prefix such as
+/// `group.consumer.`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModernGroupLimits {
     /// `session.timeout.ms`.
@@ -122,10 +124,10 @@ impl ModernGroupLimits {
     }
 }
 
-/// The broker's value of a setting, and its limits for the value of a single group.
+/// The broker's default for a group setting, and the range within which a group may override it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounded {
-    /// The value for groups without their own.
+    /// The value for groups without an override.
     pub value: i32,
     /// The lowest value; 0 if no key limits it.
     pub min: i32,
@@ -138,11 +140,11 @@ impl Bounded {
         let limit = |which: &str| limit_key(kind, which, name).map(|key| layers.int(key));
         let min = limit("min").unwrap_or(0);
         let max = limit("max").unwrap_or(i32::MAX);
-        // A dynamic value may be older than its limits. Kafka also uses the nearest limit then.
+        // A dynamic config may have been set before the limits were changed. It is then clamped, as in Kafka.
         Self { value: layers.int(&format!("group.{kind}.{name}")).min(max).max(min), min, max }
     }
 
-    /// Returns the value for a group with the value `own`. Beyond a limit, the group gets that limit.
+    /// Returns the group's override `own`, clamped to the limits, or the broker's default if there is none.
     pub fn or_own(self, own: Option<i32>) -> i32 {
         own.map_or(self.value, |own| own.min(self.max).max(self.min))
     }
@@ -158,7 +160,8 @@ pub(crate) fn limit_key(kind: &str, which: &str, name: &str) -> Option<&'static 
     table::find(Scope::Broker, &format!("group.{kind}.{which}.{name}")).map(|key| key.name)
 }
 
-/// Returns the name for an entry of the list `key`. `None` if `text` names none of Kafka's own assignors.
+/// Returns the short name of the assignor that `text`, an entry of the list `key`, refers to by name or
+/// class. `None` if it is not one of Kafka's built-in assignors.
 pub(crate) fn assignor(key: &str, text: &str) -> Option<&'static str> {
     let short = text.strip_prefix("org.apache.kafka.coordinator.group.");
     let mut known = ASSIGNORS.into_iter();

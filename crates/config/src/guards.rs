@@ -1,6 +1,9 @@
-//! The settings that guard a cluster's data, and that no metadata record can bring back.
+//! Detects a restored cluster that is configured less safely than the cluster that it replaces.
 //!
-//! A backup stores them without secrets. A restore refuses a configuration that guards less.
+//! Settings such as the authorizer, the security of listeners and `delete.topic.enable` protect a cluster's
+//! data, but they are not in the metadata log, so restoring the metadata does not bring them back. A backup
+//! therefore stores a summary of these "guards", without secrets, and a restore refuses a configuration whose
+//! guards are weaker.
 
 use crate::{BrokerConfig, ClientAuth, REVOCATION_LISTS, SecurityProtocol, kept::Values};
 
@@ -9,11 +12,12 @@ const WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
 const SUPER_USERS: &str = "super.users";
 const CONSOLE: &str = "ottla.console.mode";
 const DELETIONS: &str = "delete.topic.enable";
-/// The guards of a listener. Their keys are `<guard>:<listener>`.
+/// Guards that each listener has. They are stored under the key `<guard>:<listener>`.
 const LOGINS: &str = "logins";
 const TLS: &str = "TLS";
 
-/// Keys whose defaults may admit more clients, or delete earlier. Any new value counts as a decision.
+/// Settings whose defaults may admit more clients or delete data earlier. If the lost cluster set one, the
+/// new cluster must set it too, but any value is accepted as a deliberate choice.
 const DECISIONS: &[&str] = &[
     "offsets.retention.minutes",
     "ottla.remote.delete.grace.ms",
@@ -24,7 +28,7 @@ const DECISIONS: &[&str] = &[
     REVOCATION_LISTS,
 ];
 
-/// Returns the guards of a node.
+/// Returns the guards of a node's configuration.
 pub fn of(config: &BrokerConfig) -> Values {
     let BrokerConfig { authorizer, layers, listeners, .. } = config;
     let mut guards = Values::new();
@@ -44,7 +48,7 @@ pub fn of(config: &BrokerConfig) -> Values {
         guards.insert(format!("{LOGINS}:{name}"), (needs_certificate || needs_login).to_string());
     }
     for key in DECISIONS {
-        // A listener's prefix may come before the key.
+        // The setting may have a listener prefix.
         let name = layers.set_names().find(|name| name.ends_with(key));
         if let Some(text) = name.and_then(|name| layers.set_text(name)) {
             guards.insert((*key).to_owned(), text.to_owned());
@@ -63,7 +67,8 @@ pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
     let mut found = weaker_authorizer(lost, new);
     for (key, _) in new.iter().filter(|(_, value)| *value == "false") {
         let Some((guard, listener)) = key.split_once(':') else { continue };
-        // A listener with a new name may replace any of the lost ones.
+        // A listener with a new name could be the replacement of any old listener, so it must have every
+        // guard that one of them had.
         let any_had = || lost.iter().any(|(key, value)| key.starts_with(guard) && value == "true");
         if lost.get(key).map_or_else(any_had, |value| value == "true") {
             found.push(format!("listener {listener} does not require {guard}, but the lost cluster did"));

@@ -1,4 +1,4 @@
-//! Login modules in the syntax of JAAS: users and passwords for SASL.
+//! Parses JAAS login modules, which hold the users and passwords for SASL.
 //!
 //! `sasl.jaas.config` has one module:
 //!
@@ -124,7 +124,7 @@ fn module(first: Token, tokens: &mut Tokens<'_>) -> Result<LoginModule, String> 
 enum Token {
     /// A word, or a text in quotes.
     Text(String),
-    /// A character with a meaning.
+    /// Punctuation, such as `=` or `;`.
     Sign(char),
 }
 
@@ -163,7 +163,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Reads the rest of a quoted text. As in Java, the end of a line ends it, too.
+    /// Reads the rest of a quoted string. As in Java, the end of the line also terminates it.
     fn quoted(&mut self, quote: char) -> String {
         let mut text = String::new();
         while let Some(next) = self.rest.next_if(|c| *c != '\n') {

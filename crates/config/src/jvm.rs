@@ -1,6 +1,8 @@
-//! System properties for Kafka's JVM, such as `-Djavax.net.ssl.trustStore=...` in `KAFKA_OPTS`.
+//! Java system properties that were meant for Kafka's JVM, such as `-Djavax.net.ssl.trustStore=...` in
+//! `KAFKA_OPTS`.
 //!
-//! Some properties restrict clients or peers. Ottla obeys such a property, or refuses to start.
+//! Some of these properties restrict which clients or peers are trusted, so silently ignoring them would
+//! weaken security. Ottla either honors such a property or refuses to start.
 
 use crate::{
     KeyStoreConfig, TlsConfig,
@@ -23,7 +25,7 @@ const VARIABLES: &[&str] = &[
     "_JAVA_OPTIONS",
 ];
 
-/// Beginnings of options that name a file with more options.
+/// Prefixes of options that name a file with more options.
 const OPTION_FILES: &[&str] = &["@", "-XX:VMOptionsFile="];
 
 const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
@@ -32,8 +34,7 @@ const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 const ALLOWED_MODULES: &str = "org.apache.kafka.allowed.login.modules";
 const DISALLOWED_MODULES: &str = "org.apache.kafka.disallowed.login.modules";
 
-/// Beginnings of the names of Java's properties for security. Unknown properties with such a name are
-/// refused.
+/// Prefixes of Java's security-related properties. An unknown property with such a prefix is refused.
 const GUARDED: &[&str] = &[
     "com.sun.net.ssl.",
     "com.sun.security.",
@@ -50,7 +51,7 @@ const GUARDED: &[&str] = &[
     "sun.security.",
 ];
 
-/// Properties that Ottla obeys.
+/// Properties that Ottla honors.
 const OBEYED: &[&str] = &[
     CHECK_REVOCATION,
     "java.security.auth.login.config",
@@ -62,9 +63,10 @@ const OBEYED: &[&str] = &[
     DISALLOWED_MODULES,
 ];
 
-/// Beginnings of the names of properties that restrict nothing here, with any value.
+/// Prefixes of properties that are safe to ignore, whatever their value.
 const HARMLESS: &[&str] = &[
-    // These choose where Java gets the state of revocation. Ottla has only the files of its own key.
+    // These choose where Java looks up revocation status. Ottla only uses the files in
+    // `ottla.ssl.crl.location`.
     "com.sun.security.crl.",
     "com.sun.security.enableCRLDP",
     "com.sun.security.ocsp.",
@@ -74,7 +76,7 @@ const HARMLESS: &[&str] = &[
     "jdk.tls.rejectClientInitiatedRenegotiation",
     "sun.security.ssl.allowUnsafeRenegotiation",
     "org.apache.kafka.sasl.oauthbearer.allowed.files",
-    // Kafka's listeners do not use this key store. It is usually there for JMX.
+    // Kafka's listeners do not use this key store, which is usually set for JMX.
     "javax.net.ssl.keyStore",
     // These choose among Java's implementations, or tune them.
     "java.security.egd",
@@ -98,14 +100,14 @@ pub struct Jvm {
 }
 
 impl Jvm {
-    /// Reads the properties that Ottla obeys.
+    /// Reads the properties that Ottla honors.
     pub fn read(environment: &[(String, String)]) -> Self {
         let text = |name: &str| property(environment, name).map(str::to_owned);
         let list = |name: &str| {
             property(environment, name).map(|text| text.split(',').map(str::to_owned).collect::<Vec<_>>())
         };
         let trust_store = text(TRUST_STORE).filter(|path| !path.is_empty()).map(|path| KeyStoreConfig {
-            // The content of the file tells JKS from PKCS12, as in Java.
+            // As in Java, the file's content determines whether it is JKS or PKCS12.
             format: "JKS".into(),
             location: Some(path),
             password: text("javax.net.ssl.trustStorePassword"),
@@ -120,15 +122,15 @@ impl Jvm {
         }
     }
 
-    /// Returns TLS settings that obey the properties: the default trust store, and the check of revocation.
+    /// Applies the properties to TLS settings: the default trust store, and revocation checking.
     pub fn apply(&self, tls: TlsConfig) -> TlsConfig {
         let javas = if tls.trust_store.is_set() { None } else { self.trust_store.clone() };
         let trust_store = javas.unwrap_or(tls.trust_store);
         TlsConfig { trust_store, demands_revocation_lists: self.checks_revocation, ..tls }
     }
 
-    /// Refuses the URL of an identity provider if there is a list of allowed URLs without it, or if Java
-    /// would check its certificate for revocation.
+    /// Refuses the URL of an identity provider if it is missing from the list of allowed URLs, or if Java
+    /// would check the provider's certificate for revocation, which Ottla cannot do.
     pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), Rule> {
         if self.checks_revocation && url.to_lowercase().starts_with("https:") {
             let problem = format!("{place}: Ottla cannot obey -D{CHECK_REVOCATION} for identity providers");
@@ -143,7 +145,7 @@ impl Jvm {
             return Ok(());
         }
         let problem = format!("{place}: the system property {ALLOWED_URLS} does not allow the URL in {key}");
-        Err(Rule::new(key, problem, "add the URL to that property, or correct the key"))
+        Err(Rule::new(key, problem, "add the URL to that property, or correct the setting"))
     }
 
     /// Refuses a login module that the lists forbid. As in Kafka, a list of allowed modules takes precedence.
@@ -158,7 +160,8 @@ impl Jvm {
         Err(Rule::new(key, problem, "change that property, or use another SASL mechanism"))
     }
 
-    /// Gives a login module for OAuth the default trust store, unless the module has its own.
+    /// Adds the JVM's default trust store to the options of an OAuth login module, unless the module has its
+    /// own.
     pub(crate) fn lend_trust_store(&self, module: &mut LoginModule) {
         let Some(store) = &self.trust_store else { return };
         if KeyStoreConfig::of_trust(|key| module.option(key).map(str::to_owned)).is_set() {
@@ -174,14 +177,14 @@ impl Jvm {
     }
 }
 
-/// Returns the value of a system property. As in Java, the last one counts.
+/// Returns the value of a system property. As in Java, the last occurrence wins.
 pub(crate) fn property<'a>(environment: &'a [(String, String)], name: &str) -> Option<&'a str> {
     let named = options(environment).filter_map(|(_, option)| split(option)).filter(|(own, _)| *own == name);
     named.map(|(_, value)| value).last()
 }
 
-/// Returns an error for each option that restricts something and is not obeyed. Errors have no values,
-/// because these may be passwords.
+/// Returns an error for each restrictive option that Ottla does not honor. The errors omit the values, which
+/// may be passwords.
 pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
     let refusal = |(variable, option): (&str, &str)| {
         let (shown, problem, remedy) = match OPTION_FILES.iter().find(|begin| option.starts_with(**begin)) {
@@ -192,7 +195,7 @@ pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
             ),
             None => {
                 let (name, _) = split(option)?;
-                let problem = "Ottla cannot obey this Java property, and ignoring it may be unsafe";
+                let problem = "Ottla cannot honor this Java property, and ignoring it may be unsafe";
                 (format!("-D{name}"), problem, remedy(name, property(environment, name)?)?)
             }
         };
@@ -228,7 +231,7 @@ fn remedy(name: &str, value: &str) -> Option<&'static str> {
         "java.security.manager" => {
             (is(&["allow", "disallow"]), "remove it, and restrict the process instead")
         }
-        _ => (value.is_empty(), "remove it if the limits in docs/tls.md and docs/sasl.md are enough for you"),
+        _ => (value.is_empty(), "remove it if the restrictions in docs/tls.md and docs/sasl.md are enough"),
     };
     (!is_harmless).then_some(remedy)
 }

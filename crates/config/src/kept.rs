@@ -1,6 +1,8 @@
-//! Settings of topics that must outlive a broker's `server.properties`.
+//! Preserves the effective configuration of topics across a backup and restore.
 //!
-//! A topic inherits most values from its broker. Other defaults could delete the records of a restored topic.
+//! A topic inherits most of its configs from the broker's `server.properties`. If the new cluster has
+//! different defaults, such as a shorter retention, it could delete the records of a restored topic.
+//! Inherited values that would change are therefore turned into overrides on the topic.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +22,9 @@ pub fn inherited(layers: &Layers) -> Values {
     values
 }
 
-/// Returns the configs with which a topic behaves as before, on a broker with `layers`. They are its `own`
-/// values, and the `inherited` ones that this broker would change. All are valid for a new topic.
+/// Returns the overrides that make a topic behave as before on a broker with `layers`: its `own` overrides,
+/// plus those `inherited` values for which this broker has a different default. All of them are valid for
+/// creating a topic.
 pub fn topic_configs(own: &Values, inherited: &Values, layers: &Layers) -> Values {
     let usable = |(name, text): (&String, &String)| {
         let value = stored::topic_value(table::find(Scope::Topic, name)?, text)?;

@@ -1,11 +1,12 @@
-//! Kerberos (GSSAPI): the keytab of this node, and the rules for user names. The keys are `sasl.kerberos.*`.
+//! The `sasl.kerberos.*` settings (GSSAPI): the keytab of this node, and the rules that map principals to
+//! user names.
 
 use crate::{jaas::LoginModule, lookup::Lookup, rule::Rule};
 
 const SERVICE: &str = "sasl.kerberos.service.name";
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
 
-/// Principal of a process, and the keys that prove it.
+/// The Kerberos principal of a process, and the keytab with its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KerberosIdentity {
     /// Path of the keytab. `None` for the system's default, and for tickets from `kinit`.
@@ -14,7 +15,7 @@ pub struct KerberosIdentity {
     pub principal: Option<String>,
 }
 
-/// Settings for the clients of a listener.
+/// Settings with which a listener authenticates Kerberos clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KerberosRules {
     /// The principal for which clients need tickets.
@@ -23,12 +24,12 @@ pub struct KerberosRules {
     pub local_rules: Vec<String>,
 }
 
-/// Login with a Kerberos ticket.
+/// Settings for authenticating to another node with a Kerberos ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KerberosLogin {
     /// The principal of this process.
     pub identity: KerberosIdentity,
-    /// First part of the principals of other nodes, such as `kafka`.
+    /// The service name, which is the first component of the principals of other nodes, such as `kafka`.
     pub service: String,
 }
 
@@ -52,7 +53,7 @@ impl KerberosRules {
 }
 
 impl KerberosLogin {
-    /// Reads the login of this node or of a tool.
+    /// Reads the Kerberos credentials of this node or of a command line tool.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
         let key = get(SERVICE);
         let option = module.option("serviceName").map(str::to_owned);

@@ -32,7 +32,7 @@ pub enum ConfigType {
     Long,
     /// A double.
     Double,
-    /// Texts separated by commas.
+    /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
@@ -41,7 +41,7 @@ pub enum ConfigType {
 }
 
 impl ConfigType {
-    /// Returns the number of the type in DescribeConfigs responses (KIP-569).
+    /// Returns the wire value of the type in DescribeConfigs responses (KIP-569).
     pub fn wire(self) -> i8 {
         self as i8
     }
@@ -85,7 +85,7 @@ pub enum DefaultValue {
 pub enum Range {
     /// All.
     Any,
-    /// Numbers from this minimum.
+    /// Numbers greater than or equal to this minimum.
     AtLeast(i64),
     /// Numbers from a minimum to a maximum, both included.
     Between(i64, i64),
@@ -101,7 +101,7 @@ pub enum Range {
     ListOf(&'static [&'static str]),
     /// Text that is not empty.
     NonEmpty,
-    /// Any text.
+    /// Any string, but not null.
     NotNull,
     /// `*`, or a list of `partition:broker`.
     ThrottledReplicas,
@@ -120,10 +120,10 @@ pub enum Importance {
     Low,
 }
 
-/// The times when a value may change (KIP-226).
+/// Whether and how a value can be changed at runtime (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// At start only.
+    /// Only with a restart.
     ReadOnly,
     /// While the broker runs, for one broker at a time.
     PerBroker,
@@ -133,15 +133,16 @@ pub enum Update {
     Dynamic,
 }
 
-/// The state of a key in this version of Ottla.
+/// How this version of Ottla supports a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// The value has its effect.
+    /// The value takes effect.
     Implemented,
-    /// The value tunes a part of Kafka that Ottla does not have. The description says why.
+    /// The value has no effect, because it tunes a part of Kafka that Ottla does not have. The description
+    /// says why.
     Needless,
-    /// Ottla cannot obey the key, and ignoring it is unsafe. Only the default and Kafka's own classes are
-    /// valid.
+    /// Ottla does not implement the setting, and ignoring it would be unsafe, so only the default and Kafka's
+    /// built-in classes are accepted.
     Refused,
 }
 
@@ -162,11 +163,11 @@ pub struct Key {
     pub range: Range,
     /// Importance.
     pub importance: Importance,
-    /// Times when the value may change.
+    /// Whether and how the value can be changed at runtime.
     pub update: Update,
     /// True if DescribeConfigs hides the key unless it was set.
     pub internal: bool,
-    /// State in this version.
+    /// How this version of Ottla supports the key.
     pub status: Status,
     /// Description in one sentence, for DescribeConfigs and `docs/CONFIG.md`.
     pub doc: &'static str,

@@ -1,12 +1,13 @@
-//! Every configuration key of Kafka: parsing, defaults, origins, scopes.
+//! Defines all of Kafka's configuration keys, and parses and validates their values.
 //!
 //! * [`table`] has one row per key, with type, default, valid values and meaning.
 //! * [`load`] reads `server.properties`, `KAFKA_*` variables and `--override` arguments. The results are the
 //!   [`Settings`], which know where each value was set, and the typed [`BrokerConfig`].
-//! * [`BrokerConfig::reconfigure`] applies dynamic values of brokers. [`BrokerConfig::topic`] applies
-//!   values of a topic.
-//! * [`describe_topic`] and its siblings answer DescribeConfigs. [`validate_topic_override`] and its siblings
-//!   check values from CreateTopics and IncrementalAlterConfigs.
+//! * [`BrokerConfig::reconfigure`] applies dynamic broker configs, and [`BrokerConfig::topic`] applies the
+//!   overrides of a topic.
+//! * [`describe_topic`] and the other `describe_*` functions build DescribeConfigs responses.
+//!   [`validate_topic_override`] and the other `validate_*` functions check the values in CreateTopics and
+//!   IncrementalAlterConfigs requests.
 //! * [`state`] stores the state of Ottla's own features in hidden dynamic configs.
 //!
 //! To add a key, add its row to [`table`]. To use its value, add a field to a struct of `broker.rs` or

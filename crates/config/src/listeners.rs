@@ -8,7 +8,7 @@ use crate::{
     settings::Layers,
 };
 
-/// The security protocols of listeners, in the order of their numbers.
+/// The security protocols of listeners, in the order of their wire ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SecurityProtocol {
     /// No encryption, no authentication.
@@ -122,9 +122,10 @@ pub struct Listeners {
     pub listeners: Vec<Listener>,
     /// `advertised.listeners`: addresses for clients and other brokers.
     pub advertised: Vec<Endpoint>,
-    /// Name of the listener for connections between brokers. `None` on a controller.
+    /// Name of the inter-broker listener. `None` on a node without the broker role.
     pub inter_broker: Option<String>,
-    /// Name of the brokers' listener that this node connects to. On a controller, only the console does.
+    /// Name of the listener on which this node connects to brokers. On a node without the broker role, only
+    /// the console makes such connections.
     pub to_brokers: String,
     /// `controller.listener.names`. Brokers connect to the first one.
     pub controllers: Vec<String>,
@@ -138,15 +139,15 @@ impl Listeners {
         self.protocols.iter().find(|(known, _)| known == name).map(|(_, protocol)| *protocol)
     }
 
-    /// Returns the listeners that are meant for clients. A firewall may protect the listeners between nodes,
-    /// so they count only if there is no other.
+    /// Returns the listeners that are meant for clients. The inter-broker and controller listeners may be
+    /// behind a firewall, so they are only returned if there is no other.
     pub fn for_users(&self) -> impl Iterator<Item = &Listener> {
         let rank = |it: &Listener| (it.is_controller, self.inter_broker.as_ref() == Some(&it.endpoint.name));
         let best = self.listeners.iter().map(rank).min();
         self.listeners.iter().filter(move |it| Some(rank(it)) == best)
     }
 
-    /// Takes over the addresses of those listeners that `open` has, too.
+    /// Keeps the current address of each listener that is already `open`.
     pub(crate) fn keep_addresses(&mut self, open: &Self) {
         for listener in &mut self.listeners {
             let mut known = open.listeners.iter().map(|known| &known.endpoint);
@@ -190,7 +191,8 @@ impl Listeners {
             } else {
                 endpoints.iter().filter(|endpoint| !controllers.contains(&endpoint.name)).cloned().collect()
             };
-        // Kafka's controllers start with any value of these keys.
+        // A Kafka controller starts even if the inter-broker settings are invalid, so errors only count on
+        // brokers.
         let mut ignored = Vec::new();
         let named = inter_broker(layers, &protocols, if is_broker { rules } else { &mut ignored });
         let to_brokers = named.clone().unwrap_or_else(|| "PLAINTEXT".into());
@@ -251,7 +253,7 @@ fn read_protocols(
     let mut names = controllers.iter().chain(endpoints.iter().map(|endpoint| &endpoint.name));
     let is_secure = names.any(|name| ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&name.as_str()));
     if layers.set_text(KEY).is_none() && !is_secure {
-        // As in Kafka, the default map makes all listeners of controllers plaintext, unless a listener is
+        // As in Kafka, the default map assigns PLAINTEXT to all controller listeners, unless some listener is
         // named after a protocol with encryption or authentication.
         let unmapped = controllers.iter().filter(|name| protocols.iter().all(|(known, _)| known != *name));
         let added: Vec<_> = unmapped.map(|name| (name.clone(), SecurityProtocol::Plaintext)).collect();

@@ -33,15 +33,15 @@ pub struct FileText<'a> {
 /// The sources of a configuration. Later fields override earlier ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Inputs<'a> {
-    /// `server.properties`. Without a file the process starts a cluster of one node.
+    /// `server.properties`. Without a file, the process starts as a single-node cluster.
     pub file: Option<FileText<'a>>,
-    /// All environment variables. `KAFKA_*` variables set keys, and some others have options for Java.
+    /// All environment variables. `KAFKA_*` variables set keys, and a few variables carry JVM options.
     pub environment: &'a [(String, String)],
     /// Arguments `--override`, each `key=value`.
     pub overrides: &'a [String],
-    /// The login file that `KAFKA_OPTS` names (see [`environment::login_file`]).
+    /// The JAAS file that `KAFKA_OPTS` names (see [`environment::login_file`]).
     pub logins: Option<FileText<'a>>,
-    /// Reads files for config providers, also later for dynamic values.
+    /// Reads files for config providers. It is kept to resolve placeholders in dynamic configs later.
     pub files: ReadFile,
     /// The limit of the cgroup, or the memory of the machine.
     pub memory: MemoryLimit,
@@ -76,7 +76,8 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     let layers = Layers::fixed_only(settings);
     let broker =
         BrokerConfig::resolve(&layers).map_err(|rules| ConfigErrors::of_rules(rules, &layers.fixed))?;
-    // A dynamic change of these values has another message, so `resolve` must not check them.
+    // `resolve` must not make these checks, because it also validates dynamic changes, for which they have a
+    // different error message.
     let rules = tiering::rules_of_defaults(&layers);
     if broker.is_broker && !rules.is_empty() {
         return Err(ConfigErrors::of_rules(rules, &layers.fixed));
@@ -85,8 +86,8 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     Ok(Loaded { settings: layers.fixed, broker, warnings })
 }
 
-/// Like [`load`], but goes on after errors, for a check that lists all of them. Defaults replace invalid
-/// values. No node may start with a result that has errors.
+/// Like [`load`], but continues after errors, so that a configuration check can list all of them. Invalid
+/// values are replaced by their defaults. A node must not start from a result that has errors.
 ///
 /// # Errors
 /// If the sources cannot be read, for example after a syntax error.
@@ -204,7 +205,7 @@ fn fill_placeholders(settings: &mut Settings, inputs: &Inputs<'_>) -> Vec<Config
     unfilled.filter_map(error).collect()
 }
 
-/// Returns the known keys that were set, without the copies of `mirror_node_id`.
+/// Returns the known keys that were set, except derived values such as those from `mirror_node_id`.
 fn known(settings: &Settings) -> impl Iterator<Item = (&str, &Setting, &'static Key)> {
     let set = settings.iter().filter(|(_, setting)| !matches!(setting.origin, Origin::Derived(_)));
     set.filter_map(|(name, setting)| Some((name, setting, table::find_broker(name)?)))
@@ -255,7 +256,8 @@ mod broken_rules;
 mod warnings;
 mod zero;
 
-/// Returns the start of an argument that can be a key. The rest may be a password.
+/// Returns the leading part of an argument that could be a key, for an error message. The rest is left out
+/// because it may be a password.
 fn key_part(argument: &str) -> String {
     let key = argument.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)).next().unwrap_or_default();
     if key == argument { key.to_owned() } else { format!("{key}...") }

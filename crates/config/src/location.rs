@@ -1,6 +1,6 @@
-//! Places of documents that a setting names by a URL: files, and addresses of web servers.
+//! Parses the URLs in settings, which point to a file or to a resource on a web server.
 
-/// Place of a document.
+/// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Location {
     /// Path of a file (`file:`).
@@ -34,12 +34,12 @@ impl Location {
     /// Parses a URL.
     ///
     /// # Errors
-    /// The mistake, in words that fit behind "the URL".
+    /// A description of the problem, worded to complete a sentence that begins with "the URL".
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once(':').ok_or("is missing the protocol")?;
         let is_encrypted = match scheme.to_lowercase().as_str() {
             "file" => {
-                // `file:/path` and `file:///path` are the same. A host is not possible.
+                // `file:/path` and `file:///path` are equivalent. A host is not supported.
                 let path = rest.strip_prefix("//").unwrap_or(rest);
                 return match path.starts_with('/') {
                     true => Ok(Self::File(path.to_owned())),

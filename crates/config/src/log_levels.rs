@@ -1,5 +1,8 @@
-//! Levels of loggers (KIP-412). Kafka's loggers have the names of its packages and classes. Here, each stands
-//! for the modules that do the same work.
+//! Dynamic log levels (KIP-412).
+//!
+//! Operators set levels on Kafka's loggers, which are named after Java packages and classes. Ottla maps each
+//! of these names to the Rust modules that do the same work, and also accepts the names of the modules
+//! themselves.
 
 mod names;
 
@@ -7,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use names::{CLASSES, MODULES, PACKAGES};
 
-/// A level. Each one adds log lines to those of the levels before it.
+/// A log level, ordered from least to most verbose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
     /// No log lines.
@@ -52,10 +55,10 @@ impl LogLevel {
     }
 }
 
-/// Name of the logger whose level applies to all loggers without an own one.
+/// Name of the root logger, from which all loggers without an explicit level inherit.
 pub const ROOT_LOGGER: &str = "root";
 
-/// Maximum number of loggers with own levels. Further ones are refused.
+/// Maximum number of loggers with an explicit level. Further ones are refused.
 const MAX_OWN: usize = 1000;
 
 /// Levels of all loggers.
@@ -73,8 +76,8 @@ impl Default for LogLevels {
 }
 
 impl LogLevels {
-    /// Gives all loggers a level. As in Kafka, requests are only logged if `kafka.request.logger` has its own
-    /// level.
+    /// Creates levels with the given root level. As in Kafka, requests are only logged once the level of
+    /// `kafka.request.logger` is raised explicitly.
     pub fn new(root: LogLevel) -> Self {
         let requests = ("kafka.request.logger".to_owned(), root.min(LogLevel::Warn));
         Self { root, own: BTreeMap::from([requests]) }
@@ -98,7 +101,7 @@ impl LogLevels {
         levels.chain([(ROOT_LOGGER.to_owned(), self.root)]).collect()
     }
 
-    /// True if all these loggers can get own levels.
+    /// True if setting a level for all these loggers stays within the limit on explicit levels.
     pub fn has_room<'a>(&self, loggers: impl Iterator<Item = &'a str>) -> bool {
         let new = loggers.filter(|logger| *logger != ROOT_LOGGER && !self.own.contains_key(*logger)).count();
         self.own.len() + new <= MAX_OWN
@@ -115,24 +118,24 @@ impl LogLevels {
             })
     }
 
-    /// Returns the level of a logger: its own one, else that of the nearest logger above it.
+    /// Returns the effective level of a logger: its explicit level, or else that of its nearest ancestor.
     pub fn level(&self, logger: &str) -> LogLevel {
         self.inherited(logger).map_or_else(|| self.module_level(logger), |(_, level)| level)
     }
 
-    /// Returns the level of log lines by the first part of their module's name. The longest one counts.
+    /// Returns the levels by module path prefix. For a log line, the longest matching prefix applies.
     pub fn by_module(&self) -> BTreeMap<&str, LogLevel> {
         let modules = MODULES.iter().map(|(module, _)| (*module, self.level(module)));
         self.own.iter().map(|(name, level)| (name.as_str(), *level)).chain(modules).collect()
     }
 
-    /// Returns the level of the log lines of all other modules.
+    /// Returns the root level, which applies to modules that match no prefix.
     pub fn root(&self) -> LogLevel {
         self.root
     }
 
-    /// Returns the level of the most specific of Kafka's loggers that stand for the same work. More log lines
-    /// appear if the logger of a single class asks for them.
+    /// Returns the level of a Rust module, which is that of the most specific Kafka logger that maps to it.
+    /// The logger of a single class can make the module more verbose, but not less.
     fn module_level(&self, module: &str) -> LogLevel {
         let known = MODULES.iter().filter(|(known, _)| module.starts_with(known));
         let Some((_, kafkas)) = known.max_by_key(|(known, _)| known.len()) else { return self.root };
@@ -143,7 +146,8 @@ impl LogLevels {
         classes.map(|(_, level)| *level).fold(level, LogLevel::max)
     }
 
-    /// Returns the nearest logger with an own level: this one or one above it, but not the root.
+    /// Returns the nearest logger with an explicit level, which is this one or an ancestor other than the
+    /// root.
     fn inherited<'a>(&self, logger: &'a str) -> Option<(&'a str, LogLevel)> {
         let mut name = logger;
         loop {
@@ -156,7 +160,7 @@ impl LogLevels {
     }
 }
 
-/// Returns the loggers of the module that does the work of one of Kafka's classes.
+/// Returns the Kafka loggers of the Rust module that does the work of the given Kafka class.
 fn owner(class: &str) -> Option<&'static &'static [&'static str]> {
     let is_in = |package: &str| class.strip_prefix(package).is_some_and(|rest| rest.starts_with('.'));
     let known = MODULES.iter().flat_map(|(_, kafkas)| kafkas.iter().map(move |kafka| (*kafka, kafkas)));
@@ -203,7 +207,7 @@ mod tests {
         assert_eq!(by_module["ottla_raft::core"], LogLevel::Trace);
         assert_eq!(by_module["ottla_raft"], LogLevel::Warn);
         assert_eq!(by_module["kafka.authorizer.logger"], LogLevel::Error);
-        // A class asks for more lines, but does not hide those of others.
+        // The logger of a class can make its module more verbose, but not less.
         let levels =
             set(&[("kafka.network.Processor", LogLevel::Debug), ("kafka.log.LogManager", LogLevel::Error)]);
         assert_eq!(levels.by_module()["ottla_net"], LogLevel::Debug);

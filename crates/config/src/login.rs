@@ -1,4 +1,4 @@
-//! Logins of this node and of tools at other nodes.
+//! The SASL credentials with which this node, or a command line tool, authenticates to other nodes.
 
 use crate::{
     bearer::BearerLogin,
@@ -9,7 +9,7 @@ use crate::{
     rule::Rule,
 };
 
-/// Login at other nodes.
+/// Credentials for authenticating to other nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SaslLogin {
     /// User name and password, for PLAIN and SCRAM.
@@ -20,10 +20,10 @@ pub enum SaslLogin {
     Kerberos(KerberosLogin),
 }
 
-/// Login with a user name and a password.
+/// Credentials that consist of a user name and a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PasswordLogin {
-    /// PLAIN, or a mechanism of SCRAM.
+    /// PLAIN, or one of the SCRAM mechanisms.
     pub mechanism: SaslMechanism,
     /// The user, or the id of a delegation token.
     pub username: String,
@@ -34,7 +34,7 @@ pub struct PasswordLogin {
 }
 
 impl PasswordLogin {
-    /// Creates the login of a user.
+    /// Creates the credentials of a user.
     pub fn new(mechanism: SaslMechanism, username: &str, password: &str) -> Self {
         Self { mechanism, username: username.into(), password: Secret(password.into()), is_token: false }
     }
@@ -50,11 +50,11 @@ impl SaslLogin {
         }
     }
 
-    /// Reads the login of a client. `get` returns its properties, of which `sasl.mechanism` and
-    /// `sasl.jaas.config` are the most important ones.
+    /// Reads the credentials of a client. `get` looks up its properties, chiefly `sasl.mechanism` and
+    /// `sasl.jaas.config`.
     ///
     /// # Errors
-    /// The setting that cannot be used, and the remedy.
+    /// A message that names the unusable setting and says how to fix it.
     pub fn of_client(get: Lookup<'_>) -> Result<Self, String> {
         let name = get("sasl.mechanism").unwrap_or("GSSAPI".into());
         let mechanism = SaslMechanism::named(&name).ok_or_else(|| {
@@ -66,7 +66,8 @@ impl SaslLogin {
             format!("Could not find a 'KafkaClient' entry in the JAAS configuration. {remedy}")
         })?;
         let module = parse_module(&text).map_err(|problem| format!("{JAAS}: {problem}. {remedy}"))?;
-        // In Java, too, the modules of PLAIN and SCRAM only pass on the user name and the password.
+        // The login modules of PLAIN and SCRAM are interchangeable, as in Java, because both only pass on the
+        // user name and the password.
         let fits = |known: &SaslMechanism| {
             known.login_module() == module.class
                 && (*known == mechanism || known.has_password() && mechanism.has_password())
@@ -80,7 +81,7 @@ impl SaslLogin {
         })
     }
 
-    /// Reads the login of a mechanism. `place` begins the description of a problem.
+    /// Reads the credentials for a mechanism. `place` is the prefix of error messages.
     pub(crate) fn read(
         mechanism: SaslMechanism,
         place: &str,

@@ -1,4 +1,4 @@
-//! The mechanisms of SASL.
+//! SASL mechanisms.
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,12 +36,12 @@ impl SaslMechanism {
         matches!(self, Self::Plain | Self::ScramSha256 | Self::ScramSha512)
     }
 
-    /// Returns the mechanism with this name. Upper and lower case differ, as in Kafka.
+    /// Returns the mechanism with this name. As in Kafka, names are case-sensitive.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    /// Returns the Java class whose options have the users and the login.
+    /// Returns the class of the JAAS login module whose options hold the users and this node's credentials.
     pub(crate) fn login_module(self) -> &'static str {
         match self {
             Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",

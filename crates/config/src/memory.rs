@@ -1,4 +1,7 @@
-//! The memory budget of a process, and its division into parts (docs/adr/0053).
+//! The memory budget of a process, and its division into memory pools (docs/adr/0053).
+//!
+//! Each pool gets a fixed fraction of the budget, within a floor and a cap, unless the operator sets its
+//! size. Whatever remains after the pools and a reserve goes to the pool for client state.
 
 mod part;
 mod state;
@@ -22,11 +25,12 @@ use crate::{
 const REQUEST_MAX: &str = "socket.request.max.bytes";
 /// Smallest budget in bytes. A node does not start with less.
 const SMALLEST: usize = 64 * MIB;
-/// Bytes that the state of clients leaves to the program, if a fifth of the budget is less.
+/// Minimum reserve in bytes that is left to the rest of the process. The reserve is a fifth of the budget, or
+/// this much if that is more.
 const RESERVE: usize = 32 * MIB;
 
-/// The memory of a process, divided into parts. The rest is for the program, metadata, partitions, stacks,
-/// the allocator and the page cache.
+/// The memory of a process, divided into pools. The memory outside the pools is for the program, metadata,
+/// partitions, stacks, the allocator and the page cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
     /// The whole budget.
@@ -37,7 +41,7 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Divides the budget. A part whose key is set gets that value.
+    /// Divides the budget. A pool whose size is set explicitly gets that size.
     pub(crate) fn read(layers: &Layers) -> Self {
         let set = set_bytes(layers, KEY).filter(|bytes| *bytes > 0);
         let total = set.map_or(layers.fixed.memory, |bytes| MemoryLimit { bytes, origin: MemoryOrigin::Key });
@@ -45,36 +49,38 @@ impl MemoryBudget {
         let parts = MemoryPart::ALL.map(|part| {
             let size = part.size(dirs);
             let share = if total.bytes >= AMPLE { size.cap } else { None };
-            // Queues also work without their part, and the smallest budget has nothing to spare.
+            // Share groups also work without this pool, so it only gets a fraction of what exceeds the
+            // smallest budget, which has nothing to spare.
             let spared = if part == MemoryPart::Queues { SMALLEST } else { 0 };
             let share = share.unwrap_or(total.bytes.saturating_sub(spared) / part::SHARES * size.shares);
             share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor)
         });
         let has_registry = layers.text("ottla.schema.registry.address").is_some_and(|it| !it.is_empty());
         let mut budget = Self { total, parts, is_tiered: layers.flag(remote::SWITCH), has_registry };
-        // Keys do not change this part, because some of them change while the node runs.
+        // The remainder is computed before explicit pool sizes are applied, because some of those change at
+        // runtime and must not resize the pool for client state.
         budget.parts[MemoryPart::ClientState as usize] += budget.unassigned();
         budget.parts = MemoryPart::ALL.map(|part| set_part(layers, part).unwrap_or(budget.of(part)));
         if let Some(requests) = set_part(layers, MemoryPart::Requests) {
-            // The key limits each of the two kinds of responses, too.
+            // `queued.max.request.bytes` also limits each of the two kinds of responses.
             let responses = &mut budget.parts[MemoryPart::Responses as usize];
             *responses = requests.saturating_mul(2).min(*responses);
         }
         budget
     }
 
-    /// Returns the bytes that belong neither to a part nor to the reserve.
+    /// Returns the bytes that belong neither to a pool nor to the reserve.
     fn unassigned(&self) -> usize {
         let reserve = self.total.bytes.div_ceil(5).max(RESERVE);
         self.total.bytes.saturating_sub(reserve + self.parts().map(|(_, bytes)| bytes).sum::<usize>())
     }
 
-    /// Returns the limit of a part in bytes, for the whole process.
+    /// Returns the limit of a pool in bytes, for the whole process.
     pub fn of(&self, part: MemoryPart) -> usize {
         self.parts[part as usize]
     }
 
-    /// Returns the parts with their limits in bytes. Omits those of features that are off.
+    /// Returns the pools with their limits in bytes, except those of disabled features.
     pub fn parts(&self) -> impl Iterator<Item = (MemoryPart, usize)> {
         let is_used = |part: &MemoryPart| match part {
             MemoryPart::RemoteCache | MemoryPart::RemoteIndexes => self.is_tiered,
@@ -87,7 +93,7 @@ impl MemoryBudget {
     /// Checks that a node can work with this budget.
     ///
     /// # Errors
-    /// The budget is too small. The text has the remedy.
+    /// If the budget is too small. The message says how to fix it.
     pub fn check(&self) -> Result<(), String> {
         if self.total.bytes >= SMALLEST {
             return Ok(());
@@ -99,7 +105,7 @@ impl MemoryBudget {
         ))
     }
 
-    /// Returns the values of the keys that the budget changes.
+    /// Returns the effective values of the settings that the budget changes.
     pub(crate) fn derived_values(&self, layers: &Layers) -> BTreeMap<&'static str, i64> {
         let mut values = BTreeMap::new();
         for part in MemoryPart::ALL {
@@ -109,7 +115,8 @@ impl MemoryBudget {
                 values.insert(key, self.of(part) / copies(layers, part));
             }
         }
-        // Kafka's sample file sets this key, so the budget also lowers a value that is set.
+        // Unlike the others, this setting is lowered even if it is set explicitly, because Kafka's sample
+        // file sets it.
         let largest = self.of(MemoryPart::Requests) / 2;
         if wanted_request_max(layers) > largest && set_part(layers, MemoryPart::Requests).is_none() {
             values.insert(REQUEST_MAX, largest);
@@ -118,21 +125,21 @@ impl MemoryBudget {
         values.into_iter().map(|(key, bytes)| (key, i64::try_from(bytes).unwrap_or(i64::MAX))).collect()
     }
 
-    /// Returns warnings about keys that do not fit into the memory, one line each.
+    /// Returns warnings about settings that do not fit into the available memory, one line each.
     pub(crate) fn warnings(&self, layers: &Layers) -> Vec<String> {
         let mut warnings = Vec::new();
         let found = layers.fixed.memory;
         if self.total.bytes > found.bytes && found.origin != MemoryOrigin::Assumed {
             warnings
-                .push(format!("{KEY} is more than {found}. The kernel may kill this node: lower the key"));
+                .push(format!("{KEY} is more than {found}. The kernel may kill this node: lower the value"));
         }
         let sum = self.parts().fold(0_usize, |sum, (_, bytes)| sum.saturating_add(bytes));
         let set = self.parts().filter(|(part, _)| set_part(layers, *part).is_some());
         let set: Vec<_> = set.filter_map(|(part, _)| part.key()).collect();
         if sum > self.total.bytes && !set.is_empty() {
             warnings.push(format!(
-                "With {}, the parts of the memory budget add up to {} MiB, but the budget is {}. The kernel \
-                 may kill this node: lower or remove these keys",
+                "With {}, the memory pools add up to {} MiB, but the memory budget is {}. The kernel \
+                 may kill this node: lower or remove these settings",
                 set.join(" and "),
                 sum / MIB,
                 self.total
@@ -153,22 +160,24 @@ impl fmt::Display for MemoryBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<_> =
             self.parts().map(|(part, bytes)| format!("{} {}", part.name(), bytes.div_ceil(MIB))).collect();
-        write!(f, "{}. Limits of its parts in MiB: {}", self.total, parts.join(", "))
+        write!(f, "{}. Pool limits in MiB: {}", self.total, parts.join(", "))
     }
 }
 
-/// Returns the value of a key that is set, and not negative.
+/// Returns the value of a setting if it is set explicitly and is not negative.
 fn set_bytes(layers: &Layers, key: &str) -> Option<usize> {
     layers.set_text(key)?.trim().parse().ok()
 }
 
-/// Returns the size of a part whose key is set. As in Kafka, 0 does not limit requests.
+/// Returns the size of a pool if it is set explicitly. `queued.max.request.bytes=0` counts as unset, because
+/// it is no limit in Kafka either.
 fn set_part(layers: &Layers, part: MemoryPart) -> Option<usize> {
     let bytes = set_bytes(layers, part.key()?).filter(|bytes| *bytes > 0 || part != MemoryPart::Requests)?;
     Some(bytes.saturating_mul(copies(layers, part)))
 }
 
-/// Returns how often the value of a part's key is used.
+/// Returns the factor between a pool's setting and its total size. The size of the tail cache is set per log
+/// directory.
 fn copies(layers: &Layers, part: MemoryPart) -> usize {
     if part == MemoryPart::TailCache { log_dirs(layers) } else { 1 }
 }
@@ -177,7 +186,7 @@ fn log_dirs(layers: &Layers) -> usize {
     layers.log_dirs().len().max(1)
 }
 
-/// Returns `socket.request.max.bytes` without regard to the budget.
+/// Returns `socket.request.max.bytes` as configured, before the budget lowers it.
 pub(crate) fn wanted_request_max(layers: &Layers) -> usize {
     set_bytes(layers, REQUEST_MAX).unwrap_or_else(default_request_max)
 }

@@ -1,10 +1,11 @@
-//! The total memory that a process may use, before the budget divides it into parts.
+//! The total memory that a process may use, before it is divided into pools.
 
 use std::fmt;
 
 pub(crate) const KEY: &str = "ottla.memory.bytes";
 pub(crate) const MIB: usize = 1 << 20;
-/// Budget in bytes from which each part has its cap. It is also the budget if no limit is known.
+/// With a budget of at least this many bytes, each pool that has a cap gets all of it. This is also the
+/// budget if no limit is known.
 pub(crate) const AMPLE: usize = 8 << 30;
 
 /// The source of a memory limit.

@@ -1,27 +1,30 @@
-//! The part of a mirror's [state](crate::state) that decides how replicas treat a topic (docs/adr/0079).
+//! The part of a mirror's [state](crate::state) that determines how replicas treat a topic (docs/adr/0079).
 
 use ottla_types::{FinishedSwitch, LeaderEpoch, MirrorState, ProducerId};
 use serde::{Deserialize, Serialize};
 
 use crate::{overrides::Overrides, state::StateKey};
 
-/// The mirror that copies a topic, or has copied it.
+/// The mirror that replicates a topic from another cluster, or did so in the past.
 pub const TOPIC: StateKey<TopicMirror> = StateKey::new("ottla.state.mirror.topic", 1);
-/// The fields of a topic's [`FinishedSwitch`]. The key stays when the mirror is deleted.
+/// The fields of [`FinishedSwitch`], which describes a topic's completed cutover. The key is kept when the
+/// mirror is deleted.
 pub const SWITCH: StateKey<(LeaderEpoch, i32, ProducerId)> = StateKey::new("ottla.state.mirror.switch", 1);
 
-/// True if the stored values are those of a topic whose next offsets belong to a mirror's source.
+/// True if these stored configs belong to a mirror topic, whose next offsets are assigned by the source
+/// cluster.
 pub fn is_copy(values: &Overrides) -> bool {
     TopicMirror::of(values).is_some_and(|mirror| mirror.state.is_copy())
 }
 
-/// Returns the last switch from the stored values of a topic. `None` again once the topic is a copy.
+/// Reads the last cutover from the stored configs of a topic. Returns `None` if there was none, or if the
+/// topic has since become a mirror topic again.
 pub fn finished_switch(values: &Overrides) -> Option<FinishedSwitch> {
     let (own_epoch, partitions, old_ids) = SWITCH.get(values).ok()??;
     Some(FinishedSwitch { own_epoch, partitions, old_ids })
 }
 
-/// The mirror of a topic.
+/// The mirroring state of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicMirror {
     /// Name of the mirror.
@@ -29,13 +32,13 @@ pub struct TopicMirror {
     /// State of the topic.
     #[serde(with = "StoredState")]
     pub state: MirrorState,
-    /// Wall clock in ms at which the topic became a copy.
+    /// Wall-clock time in ms at which the topic became a mirror topic.
     pub since: i64,
-    /// The topic's id at the source. It is missing or outdated while the topic is starting.
+    /// The topic's id in the source cluster. It is missing or outdated while the state is `Starting`.
     pub source_id: Option<String>,
     /// Leader epoch in which the topic became read-only, as in a failback. `None` if the mirror created it.
     pub start_epoch: Option<LeaderEpoch>,
-    /// Batches from this leader epoch on were written here. `None` before the switch.
+    /// Batches from this leader epoch on were written in this cluster. `None` before the cutover.
     pub own_epoch: Option<LeaderEpoch>,
 }
 
@@ -55,19 +58,20 @@ impl TopicMirror {
         Self { name: name.to_owned(), state, since: 0, source_id: None, start_epoch: None, own_epoch: None }
     }
 
-    /// Reads the stored values of a topic. `None` if the topic has no mirror.
+    /// Reads the state from the stored configs of a topic. `None` if the topic has no mirror.
     ///
-    /// A topic with unreadable state counts as a paused copy, because then no one changes its records.
+    /// If the state is unreadable, the topic is treated as a paused mirror topic, because in that state
+    /// nothing modifies its records.
     pub fn of(values: &Overrides) -> Option<Self> {
         let stored = SWITCH.get(values).and_then(|_| TOPIC.get(values));
         stored.unwrap_or_else(|_| Some(Self::new("of a newer version", MirrorState::Paused)))
     }
 
-    /// Returns the text for a client that has tried to change the topic.
+    /// Returns the error message for a client that tries to modify the topic.
     pub fn refusal(&self) -> String {
         format!(
-            "The topic is a read-only copy of the mirror {}. Use the source cluster, or switch with \
-             kafka-cluster-mirrors --stop --drain",
+            "The topic is read-only, because it is replicated by the mirror {}. Use the source cluster, or \
+             cut over with kafka-cluster-mirrors --stop --drain",
             self.name
         )
     }

@@ -12,11 +12,11 @@ pub enum Origin {
         /// The line, from 1.
         line: usize,
     },
-    /// A variable of the environment.
+    /// An environment variable.
     Variable(Arc<str>),
     /// An argument `--override key=value`.
     Argument,
-    /// A default of the cluster of one node that starts without a file.
+    /// A default that Ottla adds, such as for a single-node cluster that starts without a configuration file.
     ZeroConfig,
     /// Another key with the same meaning, such as `broker.id` for `node.id`.
     Derived(&'static str),
@@ -28,7 +28,7 @@ impl fmt::Display for Origin {
             Self::File { path, line } => write!(f, "{path}:{line}"),
             Self::Variable(name) => write!(f, "environment variable {name}"),
             Self::Argument => f.write_str("argument --override"),
-            Self::ZeroConfig => f.write_str("default without a file"),
+            Self::ZeroConfig => f.write_str("default without a configuration file"),
             Self::Derived(from) => write!(f, "taken from {from}"),
         }
     }

@@ -1,13 +1,13 @@
-//! Dynamic values, and the broker resources on which Kafka allows each key to be set (KIP-226).
+//! Dynamic configs, and the rules for the broker resource on which Kafka allows each to be set (KIP-226).
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::key::{ConfigType, Key, Update};
 
-/// The dynamic values of a resource, by key.
+/// The dynamic configs of a resource, by key.
 pub type Overrides = BTreeMap<Arc<str>, Arc<str>>;
 
-/// The broker resource that a dynamic value is set on.
+/// The broker resource on which a dynamic config is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerResource {
     /// One broker: the resource named by its id.
@@ -16,7 +16,7 @@ pub enum BrokerResource {
     Default,
 }
 
-/// The reason why no dynamic value of a key may be set on a resource. It is displayed as Kafka's message.
+/// The reason why a key cannot be set dynamically on a resource. `Display` gives Kafka's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Misplaced {
     #[error("Cannot update these configs dynamically")]
@@ -27,7 +27,7 @@ pub(crate) enum Misplaced {
     NeedsBroker,
 }
 
-/// Returns the reason if no value of this name may be set on the resource.
+/// Returns the reason why `name` cannot be set dynamically on the resource, or `None` if it can.
 pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<Misplaced> {
     // Kafka makes the first two checks only for names without a listener prefix.
     if key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown {
@@ -41,7 +41,7 @@ pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Opti
     }
 }
 
-/// True for keys with TLS keys and certificates. They may change only for a single listener.
+/// True for the settings of TLS key stores and trust stores, which can only be changed per listener.
 fn is_key_material(name: &str) -> bool {
     name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"
 }

@@ -1,5 +1,7 @@
-//! Regular expressions from clients, in RE2's syntax as in Kafka. Their cost has a bound before they are
-//! compiled.
+//! Regular expressions that clients supply, in RE2 syntax as in Kafka.
+//!
+//! The patterns are untrusted, so the cost of compiling one is bounded beforehand, by limits on its length
+//! and on its expensive character classes.
 
 use std::convert::Infallible;
 
@@ -10,9 +12,9 @@ use regex_syntax::ast::{self, Ast, ClassPerl, ClassPerlKind, ClassSetItem, Flag,
 const MAX_LENGTH: usize = 4096;
 /// Maximum size of a compiled pattern in bytes. It also limits the time of a match per character.
 const MAX_COMPILED: usize = 1 << 20;
-/// Number of characters from which a range is wide.
+/// A character range of at least this size counts as a wide class.
 const WIDE: u32 = 1024;
-/// Maximum number of wide classes in a pattern that ignores case. Each takes up to 15 ms to compile.
+/// Maximum number of wide character classes in a case-insensitive pattern. Each takes up to 15 ms to compile.
 const MAX_WIDE: usize = 2;
 
 /// A pattern that must match a whole name.
@@ -53,7 +55,7 @@ struct Classes {
     ignores_case: bool,
     /// Number of classes that may have many characters.
     wide: usize,
-    /// Classes such as `\w`, each with its replacement. They have only ASCII characters in RE2.
+    /// Perl classes such as `\w`, each with an ASCII-only replacement, because in RE2 they only cover ASCII.
     perl: Vec<(Span, String)>,
 }
 

@@ -25,14 +25,14 @@ impl Default for ReadFile {
     }
 }
 
-/// Sources of the values behind placeholders.
+/// The sources from which config providers resolve placeholders.
 #[derive(Default)]
 pub(crate) struct Sources {
     pub(crate) environment: Vec<(String, String)>,
     pub(crate) files: ReadFile,
 }
 
-/// The providers that the process was started with. Dynamic values cannot add or change one.
+/// The config providers that the process was started with. Dynamic configs cannot add or change one.
 #[derive(Default)]
 pub(crate) struct Providers {
     declared: Vec<Provider>,
@@ -80,14 +80,15 @@ impl Providers {
     }
 }
 
-/// Leaves out the environment, which has secrets.
+/// Omits the environment, which may contain secrets.
 impl fmt::Debug for Providers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.names()).finish()
     }
 }
 
-/// Compares only names. The [`crate::Settings`] that own the providers have their parameters.
+/// Compares only the names, because the parameters are compared as part of the [`crate::Settings`] that own
+/// the providers.
 impl PartialEq for Providers {
     fn eq(&self, other: &Self) -> bool {
         self.names().eq(other.names())
@@ -119,7 +120,7 @@ enum ProviderType {
 /// A key whose value cannot be used, and the reason.
 pub(crate) type Unfilled = (String, String);
 
-/// Returns the text with the values of its placeholders. `None` if there are none.
+/// Returns the text with its placeholders replaced, or `None` if no placeholder names a configured provider.
 fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> {
     let mut out = String::new();
     let mut rest = text;
@@ -142,7 +143,7 @@ fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> 
     Ok(is_changed.then_some(out))
 }
 
-/// Splits a text at its first placeholder.
+/// Splits a text at its first placeholder into the parts before, inside and after `${...}`.
 fn placeholder(text: &str) -> Option<(&str, &str, &str)> {
     let (before, rest) = text.split_once("${")?;
     let (inside, behind) = rest.split_once('}')?;
@@ -178,7 +179,7 @@ impl Provider {
         }))
     }
 
-    /// Returns the value of a placeholder. `at` is the part behind the provider's name.
+    /// Resolves a placeholder. `at` is the part after the provider's name.
     fn value(&self, at: &str, Sources { environment, files }: &Sources) -> Result<String, String> {
         if self.kind == ProviderType::Variable {
             let is_allowed = self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(at));

@@ -21,14 +21,14 @@ pub struct BadEscape {
     pub line: usize,
 }
 
-/// Decodes a file as ISO 8859-1, as Kafka does. A letter in UTF-8 becomes several characters.
+/// Decodes a file as ISO 8859-1, as Kafka does, so a multi-byte UTF-8 character becomes several characters.
 ///
-/// UTF-8 would change the passwords, user names and paths in a file that Kafka has used.
+/// Decoding as UTF-8 would change the passwords, user names and paths in a file that was used with Kafka.
 pub fn decode(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 
-/// Parses the text of a file. If a key occurs more than once, the last value counts.
+/// Parses the text of a file. If a key occurs more than once, the last value wins.
 ///
 /// # Errors
 /// Only for a malformed `\u` escape. Any other text is valid.

@@ -1,4 +1,5 @@
-//! Flat configuration sources for figment: `a` and `a.b` are two keys, and values stay text.
+//! Flat configuration sources for the `figment` crate, in which `a` and `a.b` are independent keys and values
+//! remain strings.
 //!
 //! Figment's own providers nest keys at their dots and guess types. If both `log.dir` and
 //! `log.dir.failure.timeout.ms` are set, they lose the value of `log.dir`.

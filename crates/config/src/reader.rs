@@ -1,8 +1,8 @@
-//! The source of typed configurations.
+//! The context in which typed configurations are read.
 
 use crate::{rule::Rule, settings::Layers, value::Value};
 
-/// The values that a configuration is read from, and the rules that they break.
+/// The values that a configuration is read from, and the rule violations found so far.
 pub(crate) struct Reader<'a> {
     pub(crate) layers: &'a Layers,
     pub(crate) rules: Vec<Rule>,
@@ -13,7 +13,8 @@ impl Reader<'_> {
         self.layers.value(key)
     }
 
-    /// Returns the value of a number. `None` if the key is not set, for keys with a default of our own.
+    /// Returns a numeric setting only if it is set explicitly. This is for settings whose default Ottla
+    /// chooses itself.
     pub(crate) fn number_if_set(&self, key: &str) -> Option<i64> {
         self.layers.set_text(key).map(|_| self.layers.number(key))
     }

@@ -1,5 +1,5 @@
-//! Checks whether a running broker can apply dynamic values (KIP-226), with Kafka's error messages. The
-//! broker checks the values before it sends them to the controller.
+//! Checks whether a running broker can apply new dynamic configs (KIP-226), with Kafka's error messages. The
+//! broker makes this check before it forwards the change to the controller.
 
 use crate::{
     broker::BrokerConfig,
@@ -28,11 +28,11 @@ const THREADS: &[&str] = &[
 const CLEANER: &str = "log.cleaner.threads";
 const NETWORK: &str = "num.network.threads";
 
-/// Checks the complete new values of a broker resource (`wanted`) against the current configuration of this
-/// broker. Kafka answers INVALID_REQUEST if they are refused.
+/// Checks the complete new configs of a broker resource (`wanted`) against this broker's current
+/// configuration. Kafka responds with INVALID_REQUEST if they are refused.
 ///
 /// # Errors
-/// Kafka's message about the first rule that is broken.
+/// Kafka's message for the first violated rule.
 pub fn validate_broker_change(
     now: &Layers,
     wanted: &Overrides,
@@ -62,14 +62,14 @@ pub fn validate_broker_change(
     })
 }
 
-/// Refuses values with which a broker would not start. Ignores rules that the current values already break.
+/// Refuses values with which a broker would not start. Ignores rules that the current values already violate.
 fn required(now: &Layers, next: &Layers) -> Result<(), String> {
     let broken = |layers: &Layers| BrokerConfig::resolve(layers).err().unwrap_or_default();
     let before = broken(now);
     let new: Option<Rule> = broken(next).into_iter().find(|rule| !before.contains(rule));
     let failed = |problem: String| Err(format!("requirement failed: {problem}"));
     match new {
-        // Kafka finds these errors in other places, so their messages have no prefix.
+        // Kafka detects these errors in different code, which adds no prefix to their messages.
         Some(rule) if rule.key == "max.connections.per.ip.overrides" || rule.key.starts_with("group.") => {
             Err(rule.problem)
         }
@@ -175,7 +175,7 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
     }
 
-    /// A broker that was started with five I/O threads, with these dynamic values.
+    /// Returns the layers of a broker that was started with five I/O threads and has these dynamic configs.
     fn running(cluster: &[(&str, &str)], broker: &[(&str, &str)]) -> Layers {
         let mut fixed = Settings::default();
         for (key, value) in [
@@ -205,13 +205,13 @@ mod tests {
         let now = running(&[], &[]);
         let fits: Vec<i64> = (1..20).filter(|count| one(&now, key, &count.to_string()).is_ok()).collect();
         assert_eq!(fits, (2..=10).collect::<Vec<_>>(), "five threads may become two to ten");
-        // The current dynamic value counts. Removing the value is a change, too.
+        // The limits are relative to the current dynamic value, and also apply when that value is removed.
         let now = running(&[], &[(key, "10")]);
         assert!(one(&now, key, "20").is_ok() && one(&now, key, "4").is_err());
         assert!(validate_broker_change(&now, &overrides(&[]), BrokerResource::One).is_ok());
         let now = running(&[], &[(key, "20")]);
         assert!(validate_broker_change(&now, &overrides(&[]), BrokerResource::One).is_err());
-        // A value of all brokers has no effect on a broker with its own value.
+        // A cluster-wide default has no effect on a broker that overrides it.
         assert!(all(&now, key, "1000").is_ok() && all(&running(&[], &[]), key, "1000").is_err());
     }
 

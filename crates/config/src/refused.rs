@@ -1,4 +1,5 @@
-//! Settings that Ottla cannot obey, and must not ignore: plug-ins in Java, and tiered topics without a store.
+//! Settings that Ottla can neither honor nor safely ignore: Java plug-ins, and tiered topics on a broker
+//! without tiered storage.
 
 use crate::{
     key::{ConfigType, Key, Status},
@@ -11,7 +12,8 @@ use crate::{
     value::{Value, default_of},
 };
 
-/// Kafka's own classes whose work Ottla does, by key, in the package `org.apache.kafka`.
+/// Kafka's built-in classes whose behavior Ottla implements, by setting and relative to the package
+/// `org.apache.kafka`.
 const BUILT_IN: &[(&str, &str)] = &[
     ("ssl.engine.factory.class", "common.security.ssl.DefaultSslEngineFactory"),
     ("sasl.login.class", "common.security.authenticator.DefaultLogin"),
@@ -26,19 +28,20 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("group.streams.topology.description.plugin.class", "server.streams.InMemoryTopologyDescriptionPlugin"),
 ];
 
-/// True for the classes whose work Ottla does. Others cannot be loaded.
+/// True if Ottla implements the behavior of this class. No other Java class can be used.
 pub(crate) fn is_built_in(key: &Key, class: &str) -> bool {
     let short = class.strip_prefix("org.apache.kafka.");
     key.default_text() == Some(class) || short.is_some_and(|short| BUILT_IN.contains(&(key.name, short)))
 }
 
-/// True if a refused key must not have this value.
+/// True if `text` is an unsupported value for a key with the status `Refused`.
 pub(crate) fn is_unsupported(key: &Key, text: &str) -> bool {
     let text = text.trim();
     !text.is_empty() && !is_built_in(key, text) && Value::parse(key, text).ok() != default_of(key)
 }
 
-/// Returns a rule for each refused key that is set, also with a listener's prefix. Defaults break no rule.
+/// Returns a violation for each `Refused` key that is set to an unsupported value, with or without a listener
+/// prefix. The default is always accepted.
 pub(crate) fn rules(layers: &Layers) -> Vec<Rule> {
     layers.set_names().filter_map(|name| rule_of(layers, name)).collect()
 }
@@ -59,7 +62,8 @@ fn rule_of(layers: &Layers, name: &str) -> Option<Rule> {
 /// Checks that a broker with these `layers` can serve a topic with the values `overrides`.
 ///
 /// # Errors
-/// If the topic is tiered, and the broker's switch is off. The broker would hide the remote records.
+/// If the topic is tiered but tiered storage is disabled on the broker, which would make the remote records
+/// invisible.
 pub fn check_tiering_is_on(layers: &Layers, topic: &str, overrides: &Overrides) -> Result<(), String> {
     let values = TopicValues { overrides, layers };
     if !values.wants_tiering() || layers.flag(SWITCH) {
@@ -67,15 +71,15 @@ pub fn check_tiering_is_on(layers: &Layers, topic: &str, overrides: &Overrides) 
     }
     Err(format!(
         "Topic {topic} has remote.storage.enable=true, but tiered storage is off on this broker. \
-         The broker cannot serve the remote records, and does not start like this. \
+         The broker cannot serve the remote records, and refuses to start in this state. \
          Set {URL} and remove {SWITCH}=false, or turn tiering off for the topic"
     ))
 }
 
-/// Checks the dynamic values that Kafka has left in the metadata, before a broker serves clients. `layers`
-/// has those of the broker. `topics` has the name and the values of each topic.
+/// Checks the dynamic configs that Kafka has left in the metadata, before a migrated broker serves clients.
+/// `layers` holds those of the broker, and `topics` the name and configs of each topic.
 ///
-/// Returns a line with the remedy for each value that Ottla can neither obey nor ignore.
+/// Returns a message with advice for each value that Ottla can neither honor nor ignore.
 pub fn inherited_refusals<'a>(
     layers: &Layers,
     topics: impl Iterator<Item = (&'a str, &'a Overrides)>,
@@ -84,7 +88,7 @@ pub fn inherited_refusals<'a>(
     let of_broker = layers.set_names().filter(is_dynamic).filter_map(|name| {
         let rule = rule_of(layers, name)?;
         let problem = rule.problem.trim_end_matches('.');
-        Some(format!("The dynamic value of {name} is refused: {problem}. Delete it while Kafka runs"))
+        Some(format!("The dynamic value of {name} is refused: {problem}. Delete it while still on Kafka"))
     });
     let of_topics = topics.filter_map(|(topic, values)| check_tiering_is_on(layers, topic, values).err());
     of_broker.chain(of_topics).collect()

@@ -1,4 +1,5 @@
-//! Settings of tiered storage (KIP-405): the store, the limits of the work, and the metadata topic.
+//! Settings of tiered storage (KIP-405): the object store, the limits on remote reads and uploads, and the
+//! metadata topic.
 
 mod aiven;
 mod store;
@@ -20,9 +21,9 @@ use crate::{
     table,
 };
 
-/// The broker's switch for tiered storage.
+/// The setting that enables tiered storage on a broker.
 pub(crate) const SWITCH: &str = "remote.log.storage.system.enable";
-/// The key that names the store.
+/// The setting with the URL of the object store.
 pub(crate) const URL: &str = "ottla.remote.storage.url";
 const OPTIONS: &str = "ottla.remote.storage.options";
 const STORE_CLASS: &str = "remote.log.storage.manager.class.name";
@@ -38,11 +39,12 @@ const MIN_ISR: &str = "remote.log.metadata.topic.min.isr";
 fields! {
     /// Settings of tiered storage. Times are in milliseconds.
     RemoteConfig(from: Reader<'_>) {
-        /// The object store. `None` unless tiered storage is on. A controller may lack it.
+        /// The object store. `None` if tiered storage is disabled, and on a controller that has no store
+        /// configured.
         store: Option<StoreConfig> = { store::read(from) };
         fetch_max_wait_ms: i64 = "remote.fetch.max.wait.ms";
         list_offsets_timeout_ms: i64 = "remote.list.offsets.request.timeout.ms";
-        /// True if an empty follower starts after the last copied offset (KIP-1023).
+        /// True if an empty follower starts after the last uploaded offset (KIP-1023).
         follows_last_tiered: bool = "follower.fetch.last.tiered.offset.enable";
         task_interval_ms: i64 = "remote.log.manager.task.interval.ms";
         retry_backoff_ms: i64 = "remote.log.manager.task.retry.backoff.ms";
@@ -52,9 +54,9 @@ fields! {
         expirers: usize = "remote.log.manager.expiration.thread.pool.size";
         readers: usize = "remote.log.reader.threads";
         max_pending_reads: usize = "remote.log.reader.max.pending.tasks";
-        /// Limit of all uploads. The upload limit of Aiven's plug-in lowers it.
+        /// Combined quota for all uploads. If the upload limit of Aiven's plug-in is lower, that applies.
         copy_quota: RemoteQuota = { read_copy_quota(from) };
-        /// Limit of all remote reads.
+        /// Combined quota for all remote reads.
         fetch_quota: RemoteQuota = { RemoteQuota::read(from, "fetch") };
         index_cache_bytes: u64 = "remote.log.index.file.cache.total.size.bytes";
         /// -1 for no limit.
@@ -62,7 +64,8 @@ fields! {
         cache_bytes: u64 = "ottla.remote.cache.bytes";
         /// -1 for no limit.
         copy_max_delay_ms: i64 = "ottla.remote.copy.max.delay.ms";
-        /// True if the operator has set the delay. The default does not shorten the copy lag of a topic.
+        /// True if the operator has set the delay explicitly. Only then can it shorten the copy lag of a
+        /// topic.
         copy_max_delay_is_set: bool = { from.number_if_set("ottla.remote.copy.max.delay.ms").is_some() };
         scrub_interval_ms: i64 = "ottla.remote.scrub.interval.ms";
         /// 0 deletes objects at once.
@@ -121,8 +124,8 @@ where
     of_tiering_broker(from, number)
 }
 
-/// Returns a value of a plug-in. Kafka loads plug-ins only on brokers with tiered storage. So other nodes
-/// ignore a broken rule.
+/// Unwraps the result of reading a plug-in setting. An error is only reported on brokers with tiered storage,
+/// because Kafka does not load the plug-ins on other nodes.
 fn of_tiering_broker<T>(from: &mut Reader<'_>, read: Result<Option<T>, Rule>) -> Option<T> {
     read.unwrap_or_else(|rule| {
         if from.layers.flag(SWITCH) && from.has_role("broker") {
@@ -132,23 +135,23 @@ fn of_tiering_broker<T>(from: &mut Reader<'_>, read: Result<Option<T>, Rule>) ->
     })
 }
 
-/// Turns tiered storage on if the URL is set, and the switch is not.
+/// Enables tiered storage if the URL is set and `remote.log.storage.system.enable` is not.
 pub(crate) fn imply_switch(settings: &mut Settings) {
     if filled(settings, URL).is_some() && settings.get(SWITCH).is_none() {
         settings.set(SWITCH, "true", Origin::Derived(URL));
     }
 }
 
-/// The use that Ottla has for a key of a plug-in.
+/// How Ottla treats a setting of a tiered storage plug-in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlugInKey {
-    /// The value has its effect.
+    /// The value takes effect.
     Read,
     /// The value has no effect, for this reason.
     Ignored(&'static str),
 }
 
-/// Returns the use of a key behind the prefix of a plug-in. `None` if the key is unknown.
+/// Returns how Ottla treats a setting with the prefix of a plug-in. `None` if the setting is unknown.
 pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> {
     let behind = |plug_in: PlugIn<'_>| name.strip_prefix(plug_in.prefix);
     let of_store = behind(PlugIn::of_store(settings)).and_then(aiven::key);
@@ -186,13 +189,14 @@ fn default_text(name: &str) -> &'static str {
     table::find(Scope::Broker, name).and_then(Key::default_text).expect("the key has a default")
 }
 
-/// The keys of one of Kafka's two plug-ins for tiered storage. Dynamic values cannot change them.
+/// The settings of one of Kafka's two tiered storage plug-ins: the remote storage manager or the remote log
+/// metadata manager. Dynamic configs cannot change them.
 ///
-/// The table lacks these keys, so their values count as secrets. Rules never repeat them.
+/// These keys are not in the table, so their values are treated as secrets and errors never quote them.
 #[derive(Clone, Copy)]
 struct PlugIn<'a> {
     settings: &'a Settings,
-    /// The key that names the plug-in's class. Broken rules are reported for it.
+    /// The setting that names the plug-in's class. Errors are attributed to it.
     class_key: &'static str,
     prefix: &'a str,
 }
@@ -234,7 +238,7 @@ impl<'a> PlugIn<'a> {
         number.map(Some).ok_or_else(|| self.rule(name, "is invalid", &remedy()))
     }
 
-    /// Describes a broken rule. `problem` continues a sentence that begins with the key.
+    /// Builds an error. `problem` continues a sentence that begins with the key.
     fn rule(self, name: &str, problem: &str, remedy: &str) -> Rule {
         Rule::new(self.class_key, format!("{}{name} {problem}", self.prefix), remedy)
     }

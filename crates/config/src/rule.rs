@@ -1,6 +1,7 @@
-//! Broken rules: keys that contradict each other, and values that have the right type but are malformed.
+//! Violations of validation rules: settings that contradict each other, and values that have the right type
+//! but are malformed.
 
-/// A broken rule. [`crate::ConfigErrors`] adds the place where the key was set.
+/// A violated validation rule. [`crate::ConfigErrors`] adds where the key was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// The key to change.
@@ -12,19 +13,20 @@ pub struct Rule {
     pub(crate) prefix: Prefix,
 }
 
-/// The words before the problem when a dynamic value is refused. They depend on where Kafka finds the error.
+/// The prefix of the error message when a dynamic config is refused. It depends on which part of Kafka
+/// detects the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prefix {
     /// `requirement failed`.
     Requirement,
     /// `Error creating broker listeners from`, and the value of the rule's key.
     Listeners,
-    /// No words.
+    /// No prefix.
     None,
 }
 
 impl Rule {
-    /// Describes a broken rule.
+    /// Creates a violation with Kafka's usual prefix, `requirement failed`.
     pub fn new(key: &'static str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { key, problem: problem.into(), remedy: remedy.into(), prefix: Prefix::Requirement }
     }
@@ -34,7 +36,7 @@ impl Rule {
     }
 }
 
-/// Returns the rule that a Java class breaks.
+/// Returns the violation for a setting that names a custom Java class.
 pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> Rule {
     let problem =
         format!("Java class {class} cannot be loaded, because this program is not written in Java.");

@@ -1,7 +1,7 @@
-//! SASL: the mechanisms of each listener, the users of PLAIN, and the logins of this node.
+//! SASL settings: the mechanisms of each listener, the SASL/PLAIN users, and the credentials of this node.
 //!
-//! Kafka looks for `sasl.jaas.config` only under `listener.name.<listener>.<mechanism>.`. If the key is not
-//! set there, the login file (`java.security.auth.login.config`) has the module.
+//! Kafka looks for `sasl.jaas.config` only under `listener.name.<listener>.<mechanism>.`. If it is not set
+//! there, the login module comes from the JAAS file (`java.security.auth.login.config`).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,11 +28,11 @@ pub(crate) const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 /// SASL settings of a process.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SaslConfig {
-    /// Settings by the name of the listener. Listeners without SASL are missing.
+    /// Settings by listener name, for the listeners that use SASL.
     pub listeners: BTreeMap<String, Arc<SaslListener>>,
-    /// Login for connections to other brokers. `None` if they do not use SASL.
+    /// Credentials for connections to other brokers. `None` if those do not use SASL.
     pub to_brokers: Option<Arc<SaslLogin>>,
-    /// Login for connections to controllers. `None` if they do not use SASL.
+    /// Credentials for connections to controllers. `None` if those do not use SASL.
     pub to_controllers: Option<Arc<SaslLogin>>,
 }
 
@@ -57,14 +57,14 @@ impl SaslListener {
 pub struct SaslRules {
     /// The mechanism.
     pub mechanism: SaslMechanism,
-    /// Passwords by user name. PLAIN has all users here. SCRAM only has the user as which this node connects
-    /// to other nodes. This user counts until the node has the cluster's metadata.
+    /// Passwords by user name. For PLAIN, these are all users. For SCRAM, this is only the user as which this
+    /// node connects to other nodes, which is accepted until the node has loaded the cluster metadata.
     pub users: BTreeMap<String, Secret>,
     /// `connections.max.reauth.ms`: after this time, clients must authenticate again. 0 or less for no limit.
     pub max_reauth_ms: i64,
-    /// Rules for tokens. Only OAUTHBEARER has them.
+    /// Token validation settings, only for OAUTHBEARER.
     pub bearer: Option<Arc<BearerRules>>,
-    /// Rules for tickets. Only GSSAPI has them.
+    /// Kerberos settings, only for GSSAPI.
     pub kerberos: Option<Arc<KerberosRules>>,
 }
 
@@ -75,8 +75,8 @@ impl SaslConfig {
         let open = self.listeners.iter().filter(|(_, listener)| listener.mechanisms.iter().any(is_open));
         let warning = |name: &str| {
             format!(
-                "listener {name} accepts unsigned OAuth tokens, so everyone can log in as any user. To check \
-                 signatures, set {} to \
+                "listener {name} accepts unsigned OAuth tokens, so anyone can authenticate as any user. \
+                 To check signatures, set {} to \
                  org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
                 prefixed(name, SaslMechanism::OauthBearer.name(), SERVER_HANDLER)
             )
@@ -85,7 +85,7 @@ impl SaslConfig {
     }
 
     pub(crate) fn read(from: &mut Reader<'_>) -> Self {
-        // The configuration reads the listeners, too, and reports their errors.
+        // Errors in the listeners are discarded here, because `BrokerConfig` reads them too and reports them.
         let listeners = Listeners::read(&mut Reader { layers: from.layers, rules: Vec::new() });
         let layers = from.layers;
         let rules = &mut from.rules;
@@ -103,11 +103,13 @@ impl SaslConfig {
         config.to_brokers = login(listeners.inter_broker.as_ref(), BETWEEN_BROKERS);
         config.to_controllers = login(listeners.controllers.first(), TO_CONTROLLERS);
         if listeners.inter_broker.is_none() && uses_sasl(&listeners.to_brokers) {
-            // Only the console of a controller needs this login, so its absence is no error.
+            // On a controller, only the console needs these credentials, so it is not an error if they are
+            // missing.
             config.to_brokers = read_login(layers, &listeners.to_brokers, BETWEEN_BROKERS).ok().map(Arc::new);
         }
         let own = listeners.inter_broker.as_ref().filter(|name| config.listeners.contains_key(*name));
-        // A mechanism with wrong settings has an error of its own, so it counts as enabled here.
+        // Check the configured names instead of the parsed mechanisms, because a mechanism with invalid
+        // settings already has its own error.
         if let (Some(login), Some(own)) = (&config.to_brokers, own)
             && !enabled_names(layers, own).iter().any(|name| name == login.mechanism().name())
         {
@@ -177,7 +179,7 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslRul
     })
 }
 
-/// Reads the login for connections to the listener with this name. `key` names the mechanism.
+/// Reads the credentials for connecting to the given listener. `key` is the setting that names the mechanism.
 fn read_login(layers: &Layers, listener: &str, key: &'static str) -> Result<SaslLogin, Rule> {
     let mechanism = supported(listener, &layers.text(key).unwrap_or_default(), key)?;
     let module = login_module(layers, listener, mechanism)?;
@@ -191,8 +193,9 @@ fn read_login(layers: &Layers, listener: &str, key: &'static str) -> Result<Sasl
     Ok(login)
 }
 
-/// Refuses a callback handler other than Kafka's default, because such a class could refuse users that Ottla
-/// would accept. As in Kafka, `key` counts only with the prefixes of both the listener and the mechanism.
+/// Refuses a callback handler other than Kafka's default, because a custom class could reject users that
+/// Ottla would accept. As in Kafka, `key` only takes effect with the prefixes of both the listener and the
+/// mechanism.
 fn check_handler(
     layers: &Layers,
     listener: &str,
@@ -200,7 +203,7 @@ fn check_handler(
     key: &'static str,
 ) -> Result<(), Rule> {
     let default = match mechanism {
-        // OAuth has several handlers, so its own settings check the class.
+        // OAuth has several built-in handlers, so `bearer.rs` checks the class.
         SaslMechanism::OauthBearer => return Ok(()),
         _ if key == LOGIN_HANDLER => "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
         SaslMechanism::Plain => "plain.internals.PlainServerCallbackHandler",
@@ -230,7 +233,7 @@ fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechan
     })
 }
 
-/// Returns the passwords of an option list with `user_NAME="PASSWORD"`.
+/// Returns the passwords from a module's `user_NAME="PASSWORD"` options, by user name.
 fn users(module: &LoginModule) -> BTreeMap<String, Secret> {
     let user = |(name, password): (&String, &Secret)| {
         Some((name.strip_prefix("user_")?.to_owned(), password.clone()))
@@ -258,7 +261,7 @@ pub(crate) fn login_module(
     Ok(module)
 }
 
-/// Finds a login module in `sasl.jaas.config`, else in the login file.
+/// Finds a login module in `sasl.jaas.config`, or else in the JAAS file.
 fn find_module(layers: &Layers, listener: &str, mechanism: SaslMechanism) -> Result<LoginModule, Rule> {
     let key = prefixed(listener, mechanism.name(), JAAS);
     let class = mechanism.login_module();
@@ -267,7 +270,7 @@ fn find_module(layers: &Layers, listener: &str, mechanism: SaslMechanism) -> Res
         let refuse = |problem: String| Rule::new(JAAS, format!("{key}: {problem}"), remedy());
         let mut module = parse_module(text).map_err(refuse)?;
         for (_, value) in module.options.iter_mut().filter(|(option, _)| is_password_option(option)) {
-            // Without its value, the text of a placeholder must not become the password.
+            // An unresolved placeholder is an error, because its literal text must not become the password.
             let password = layers.secrets.reveal(&value.0).map_err(|problem| refuse(problem.to_owned()))?;
             *value = Secret(password.to_owned());
         }
@@ -293,7 +296,8 @@ fn prefixed(listener: &str, mechanism: &str, key: &str) -> String {
     format!("listener.name.{}.{}{dot}{key}", listener.to_lowercase(), mechanism.to_lowercase())
 }
 
-/// Returns the value of a key for a mechanism on a listener, else for the listener, else for the process.
+/// Returns the most specific value of a setting: that for the mechanism on the listener, that for the
+/// listener, or else the unprefixed one.
 fn of_listener(layers: &Layers, listener: &str, mechanism: &str, key: &str) -> Option<Value> {
     let definition = table::find_broker(key).expect("a broker key");
     let names = [prefixed(listener, mechanism, key), prefixed(listener, "", key)];
@@ -382,7 +386,7 @@ mod tests {
         assert_eq!(config.to_brokers.as_deref(), Some(&SaslLogin::Password(login)));
     }
 
-    /// Returns the problems of a listener between brokers whose only mechanism has this callback handler.
+    /// Returns the errors for an inter-broker listener whose only mechanism has this callback handler.
     fn problems_of_handler(mechanism: SaslMechanism, key: &str, class: &str) -> Vec<String> {
         let options = "username=a password=b serviceName=kafka unsecuredLoginStringClaim_sub=a";
         let jaas = format!("{} required {options};", mechanism.login_module());

@@ -1,6 +1,9 @@
-//! The [state](crate::state) in which the schema registry reserves its ids (ADR 0075).
+//! The [state](crate::state) in which the schema registry reserves schema ids (ADR 0075).
 //!
-//! Backups and restores read it too, and the controller protects the registry's topic once it exists.
+//! The registry records each id in the cluster metadata before it writes the schema to its topic, so that it
+//! can detect lost records and does not assign their ids again. The types are in this crate because backup
+//! and restore read this state too, and because the controller protects the registry's topic once the state
+//! exists.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,35 +14,38 @@ use crate::{
 
 /// Prefix of all keys of the registry.
 pub const PREFIX: &str = "ottla.state.schema.ids.";
-/// The note of each context. The suffix is the context, with its dot.
+/// The id reservations of each schema context. The key's suffix is the context name, including its leading
+/// dot.
 pub const NOTES: StateKey<Note> = StateKey::new("ottla.state.schema.ids.in", 1);
 /// The number of ids that all restores together have skipped.
 pub const SKIPPED: StateKey<i32> = StateKey::new("ottla.state.schema.ids.skipped", 1);
 
-/// True if a registry or a restore has stored anything about ids in these defaults of the brokers.
+/// True if a registry or a restore has stored any schema id state in these cluster-wide broker configs.
 pub fn is_used(defaults: &Overrides) -> bool {
     !keys_with(defaults, PREFIX).is_empty()
 }
 
-/// The ids of one context.
+/// The id reservations of one schema context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
-    /// The number of ids that restores had skipped when the note was stored.
+    /// The value of [`SKIPPED`] when this entry was stored.
     pub skipped: i32,
     /// The highest id.
     pub highest: i32,
-    /// The id of the context's mark, or 0. The ids up to there are never given again.
+    /// The id of the context's marker record, or 0 if it has none. Ids up to this one are never assigned
+    /// again.
     pub mark: i32,
-    /// The number of ids above the mark.
+    /// The number of ids in use above `mark`.
     pub count: usize,
-    /// The id for which the note was stored, with the fingerprint of its schema.
+    /// The id whose reservation stored this entry, with the fingerprint of its schema.
     pub last: Option<(i32, String)>,
 }
 
 impl Note {
-    /// Returns the note as it applies once restores have `skipped` this many ids in all.
+    /// Returns the entry adjusted for restores, which have skipped a total of `skipped` ids.
     ///
-    /// A note from before a restore may lack the newest ids. It then asks for a mark far above its own.
+    /// An entry from before a restore may be missing the newest ids, so its highest id and its mark are
+    /// raised by the number of ids skipped since it was stored.
     #[must_use]
     pub fn after_restores(self, skipped: i32) -> Self {
         if self.skipped >= skipped {

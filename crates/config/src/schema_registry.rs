@@ -14,16 +14,18 @@ fields! {
 }
 
 impl SchemaRegistryConfig {
-    /// The name in the prefix of the registry's own TLS settings, as if it were a listener.
+    /// The pseudo listener name under which the registry's TLS settings are configured
+    /// (`listener.name.registry.*`).
     pub const LISTENER: &str = "REGISTRY";
     /// The topic with the schemas.
     pub const TOPIC: &str = "_schemas";
-    /// The group in which the instances of Confluent's registry and of Karapace elect their writer.
+    /// The group through which instances of Confluent Schema Registry and of Karapace elect their leader.
     pub const GROUP: &str = "schema-registry";
     /// Maximum size of a context's name in bytes.
     pub const MAX_CONTEXT_BYTES: usize = 255;
 
-    /// True if a context may have this name. Keys of notes and names of objects contain it.
+    /// True if this is a valid name for a schema context. Names are restricted because they become part of
+    /// state keys and of object names.
     pub fn is_context(name: &str) -> bool {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         name.len() <= Self::MAX_CONTEXT_BYTES && name.bytes().all(is_legal)

@@ -1,4 +1,5 @@
-//! Values as they were set, and the layers that override each other.
+//! The untyped values of a node's configuration, and the layers of static and dynamic configs that override
+//! each other.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +26,7 @@ pub struct Setting {
     pub origin: Origin,
 }
 
-/// The values that a process was started with. Includes unknown keys.
+/// The static configuration that a process was started with, including unknown keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     by_name: BTreeMap<String, Setting>,
@@ -42,17 +43,17 @@ impl Settings {
         self.by_name.insert(name.into(), Setting { text: text.into(), origin });
     }
 
-    /// Sets the contexts of the login file, `java.security.auth.login.config`.
+    /// Sets the login contexts of the JAAS file, `java.security.auth.login.config`.
     pub fn set_logins(&mut self, logins: LoginContexts) {
         self.logins = logins;
     }
 
-    /// Returns the contexts of the login file. Empty if there is no file.
+    /// Returns the login contexts of the JAAS file. Empty if there is no file.
     pub fn logins(&self) -> &LoginContexts {
         &self.logins
     }
 
-    /// Returns the users of SCRAM that a new cluster begins with. Bitnami's variables name them.
+    /// Returns the initial SCRAM users of a new cluster, which come from Bitnami's variables.
     pub fn first_users(&self) -> &[PasswordLogin] {
         &self.first_users
     }
@@ -72,8 +73,8 @@ impl Settings {
         self.by_name.iter().map(|(name, setting)| (name.as_str(), setting))
     }
 
-    /// Replaces the placeholders of all configured providers. As in Kafka, other placeholders are plain text.
-    /// The settings keep the providers for dynamic values.
+    /// Replaces the placeholders of all configured providers. As in Kafka, other placeholders remain literal
+    /// text. The providers are kept to resolve dynamic configs later.
     pub(crate) fn fill_placeholders(&mut self, sources: Sources) -> Vec<Unfilled> {
         let (providers, mut problems) = Providers::read(&|key| self.text(key), sources);
         for (key, setting) in &mut self.by_name {
@@ -88,23 +89,23 @@ impl Settings {
     }
 }
 
-/// The layers of a broker's configuration. Later layers override earlier ones: defaults, the values at the
-/// start, dynamic values of all brokers, dynamic values of this broker.
+/// The layers of a broker's configuration, from lowest to highest precedence: defaults, the static
+/// configuration, cluster-wide dynamic configs, and dynamic configs of this broker.
 ///
 /// Read a value with `layers.number("log.segment.bytes")`. The methods panic for keys that [`table`] lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layers {
-    /// The values that the process was started with.
+    /// The static configuration that the process was started with.
     pub fixed: Arc<Settings>,
-    /// Dynamic values of all brokers. Kafka stores them on the broker resource with the empty name.
+    /// Cluster-wide dynamic configs. Kafka stores them on the broker resource with the empty name.
     pub cluster: Overrides,
-    /// Dynamic values of this broker.
+    /// Dynamic configs of this broker.
     pub broker: Overrides,
     effective: BTreeMap<String, String>,
-    /// Values that follow from the memory budget. They override all layers.
+    /// Values that are derived from the memory budget. They override all layers.
     pub(crate) derived: BTreeMap<&'static str, i64>,
-    /// Values of the placeholders in dynamic values. Empty, unless [`crate::BrokerConfig::start_with`] read
-    /// them.
+    /// The resolved placeholders of dynamic configs. Empty unless [`crate::BrokerConfig::start_with`] has
+    /// resolved them.
     pub(crate) secrets: Secrets,
 }
 
@@ -116,8 +117,8 @@ impl Layers {
         let mut effective: BTreeMap<String, String> =
             fixed.iter().map(|(name, setting)| (name.to_owned(), setting.text.clone())).collect();
         for (name, text) in cluster.iter().chain(&broker) {
-            // As in Kafka, a dynamic value also removes the values of synonyms with lower rank. But a value
-            // for one listener does not remove the value for all others.
+            // As in Kafka, a dynamic config also hides its lower-precedence synonyms. A listener-prefixed
+            // config is the exception, because other listeners still need the unprefixed value.
             if table::listener_base(name).is_none() {
                 for synonym in synonyms::of_broker_key(name) {
                     effective.remove(synonym);
@@ -128,7 +129,8 @@ impl Layers {
         Self { fixed, cluster, broker, effective, derived: BTreeMap::new(), secrets: Secrets::default() }
     }
 
-    /// True if these stored values would give the same layers. Ottla's own state is not part of them.
+    /// True if these stored dynamic configs would produce the same layers. Ottla's state keys and unusable
+    /// values make no difference.
     pub(crate) fn has_dynamic(&self, cluster: &Overrides, broker: &Overrides) -> bool {
         let is_same = |own: &Overrides, values: &Overrides, resource| {
             own == values || *own == stored::usable_by_broker(values.clone(), resource)
@@ -137,7 +139,7 @@ impl Layers {
             && is_same(&self.broker, broker, BrokerResource::One)
     }
 
-    /// Returns one line for each dynamic value whose placeholders cannot be replaced.
+    /// Returns one message for each dynamic config whose placeholders cannot be resolved.
     pub fn unfilled(&self) -> &[String] {
         &self.secrets.problems
     }
@@ -164,12 +166,12 @@ impl Layers {
         self.derived.get(name).copied().map(Value::Number)
     }
 
-    /// Returns the value of a number with a default.
+    /// Returns the value of a numeric setting that has a default.
     pub fn number(&self, name: &str) -> i64 {
         self.maybe_number(name).expect("the key has a numeric default")
     }
 
-    /// Returns the value of a number that may be null.
+    /// Returns the value of a numeric setting that may be null.
     pub fn maybe_number(&self, name: &str) -> Option<i64> {
         match self.value(name) {
             Some(Value::Number(number)) => Some(number),
@@ -187,7 +189,7 @@ impl Layers {
         self.value(name) == Some(Value::Boolean(true))
     }
 
-    /// Returns the value of a text that may be null.
+    /// Returns the value of a string setting that may be null.
     pub fn text(&self, name: &str) -> Option<String> {
         match self.value(name) {
             Some(Value::Text(text)) => Some(text),

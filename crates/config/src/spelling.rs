@@ -1,4 +1,4 @@
-//! Finds the word that a mistyped key, option or command stands for.
+//! Suggests a correction for a mistyped key, option or command.
 
 /// Returns the most similar known word, if `word` is probably a misspelling of it. `None` if `word` is known.
 pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
@@ -8,8 +8,8 @@ pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     (1..=longest).contains(&edits).then_some(name)
 }
 
-/// Counts the edits between two words. An edit adds, removes or changes a byte, or swaps two neighbours. The
-/// time grows with the product of the lengths, which `closest` limits.
+/// Returns the edit distance between two words, where an edit inserts, removes or replaces a byte, or swaps
+/// two adjacent ones. The running time is proportional to the product of the lengths, which `closest` limits.
 fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut last: Vec<usize> = (0..=b.len()).collect();
     let mut before_last: Vec<usize> = Vec::new();

@@ -1,7 +1,7 @@
 //! Typed, versioned access to the state that Ottla's own features keep in the cluster metadata (ADR 0082).
 //!
 //! The state is stored as dynamic configs whose keys begin with `ottla.state.`, so that Kafka can still read
-//! the metadata. Requests about configs neither show nor change these keys. A value is a format version, a
+//! the metadata. The config APIs neither show nor change these keys. A value consists of a format version, a
 //! colon and JSON, such as `1:{"highest":8}`.
 //!
 //! A feature declares a [`StateKey`], reads with [`StateKey::get`], and prepares a compare-and-set with
@@ -127,7 +127,7 @@ impl<T: Serialize + DeserializeOwned> StateKey<T> {
         debug_assert!(is_key(&self.name));
         self.get(stored)?;
         let json = value.map(|value| serde_json::to_string(value).expect("state has a JSON form"));
-        // Kafka would take `${...}` for a variable of a config provider.
+        // Escape `$`, because Kafka would treat `${...}` as the placeholder of a config provider.
         let value = json.map(|json| format!("{}:{}", self.version, json.replace('$', "\\u0024")).into());
         Ok(Write { key: self.name().into(), expected: stored.get(self.name()).cloned(), value })
     }
@@ -153,7 +153,7 @@ pub struct Write {
 }
 
 impl Write {
-    /// Changes a private copy of the configs, without comparing.
+    /// Applies the write to a local copy of the configs, without checking the expected value.
     pub fn apply(&self, stored: &mut Stored) {
         match &self.value {
             Some(value) => stored.insert(self.key.clone(), value.clone()),

@@ -1,7 +1,7 @@
-//! Dynamic values that another version has stored, and that this version would refuse.
+//! Handles dynamic configs that another version has stored but that this version would refuse.
 //!
-//! Keys get removed, and their limits change. Such a value stays in the metadata, for the way back. It must
-//! not block changes of other keys (KAFKA-19851).
+//! Between versions, keys are removed and their valid ranges change. An outdated value stays in the metadata
+//! so that a rollback remains possible, but it must not block changes to other keys (KAFKA-19851).
 
 use crate::{
     key::{Key, Range, Scope},
@@ -10,10 +10,11 @@ use crate::{
     value::{Value, java_trim},
 };
 
-/// Returns the meaning of a topic's stored value. `None` if the topic inherits its value instead.
+/// Returns the effective value of a topic's stored config, or `None` if it is unusable and the topic inherits
+/// the broker's default instead.
 ///
-/// A number below the minimum counts as the minimum, which is nearer to its purpose than the default. The
-/// signs must match, because negative numbers mean "no limit".
+/// A number below the minimum is raised to the minimum, which is closer to the operator's intent than the
+/// default. This is only done if both have the same sign, because negative numbers mean "no limit".
 pub fn topic_value(key: &Key, text: &str) -> Option<Value> {
     Value::parse(key, text).ok().or_else(|| {
         let Range::AtLeast(least) = key.range else { return None };
@@ -22,7 +23,8 @@ pub fn topic_value(key: &Key, text: &str) -> Option<Value> {
     })
 }
 
-/// Returns the values of a broker resource that have an effect. As in Kafka, the next layer replaces others.
+/// Returns the configs of a broker resource that take effect. As in Kafka, the others are dropped, so that
+/// the next lower layer applies.
 #[must_use]
 pub fn usable_by_broker(mut values: Overrides, resource: BrokerResource) -> Overrides {
     values.retain(|name, text| !state::is_key(name) && broker_problem(name, text, resource).is_none());
@@ -33,12 +35,12 @@ pub fn usable_by_broker(mut values: Overrides, resource: BrokerResource) -> Over
 pub fn broker_problem(name: &str, text: &str, resource: BrokerResource) -> Option<&'static str> {
     let key = table::find_broker(name)?;
     if misplaced(name, key, resource).is_some() {
-        return Some("it is ignored, because the key cannot be set there");
+        return Some("it is ignored, because it cannot be set dynamically at this level");
     }
     Value::parse(key, text).is_err().then_some("it is ignored, because it is invalid")
 }
 
-/// Returns the effect of a stored value of a topic, if this version would refuse the value.
+/// If this version would refuse a topic's stored value, returns a description of how it is treated instead.
 pub fn topic_problem(name: &str, text: &str) -> Option<String> {
     if state::is_key(name) {
         return None;
@@ -53,9 +55,10 @@ pub fn topic_problem(name: &str, text: &str) -> Option<String> {
     })
 }
 
-/// Returns the values to check when a resource changes from `before` to `after`.
+/// Returns the values to validate when a resource changes from `before` to `after`.
 ///
-/// Valid old values are among them, because some values limit each other. For brokers, the layers have these.
+/// These are the changed values, plus the unchanged ones that are valid, because some values constrain each
+/// other. For brokers, the unchanged values are left out, because they are checked through the layers.
 pub fn to_check(scope: Scope, before: &Overrides, after: &Overrides) -> Overrides {
     let mut values = after.clone();
     values.retain(|name, text| {

@@ -1,10 +1,11 @@
-//! Synonyms: keys for the same setting in several units, and the broker keys behind topic keys.
+//! Config synonyms: keys for the same setting in different units, and the broker keys that provide the
+//! defaults of topic keys.
 
 use crate::{key::Scope, table};
 
-/// Returns a broker key and its synonyms of lower rank, in order of rank.
+/// Returns a broker key followed by its lower-precedence synonyms, in order of precedence.
 ///
-/// As in Kafka, synonyms of higher rank are left out: `log.retention.ms` is no synonym of
+/// As in Kafka, higher-precedence synonyms are left out: `log.retention.ms` is not a synonym of
 /// `log.retention.hours`.
 pub fn of_broker_key(name: &str) -> Vec<&str> {
     match name {

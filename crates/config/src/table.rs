@@ -109,8 +109,8 @@ pub fn find_broker(name: &str) -> Option<&'static Key> {
     find(Scope::Broker, name).or_else(|| find(Scope::Broker, listener_base(name)?))
 }
 
-/// Removes the prefix `listener.name.<listener>.`, and a SASL mechanism behind it. `None` if there is no such
-/// prefix.
+/// Strips the prefix `listener.name.<listener>.`, and a SASL mechanism that follows it. `None` if there is no
+/// such prefix.
 pub fn listener_base(name: &str) -> Option<&str> {
     let (_, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let behind_mechanism = rest.split_once('.').map(|(_, key)| key);

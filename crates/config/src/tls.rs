@@ -1,4 +1,5 @@
-//! TLS settings of a client or a listener: `ssl.*`, also with a prefix (`listener.name.internal.ssl.*`).
+//! The TLS settings of a client or a listener: `ssl.*`, optionally with a listener prefix
+//! (`listener.name.internal.ssl.*`).
 
 use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 
@@ -11,7 +12,7 @@ use crate::{
     value::{Value, java_trim},
 };
 
-/// Reads the TLS settings of a client. `get` returns its properties, also the empty ones.
+/// Reads the TLS settings of a client. `get` looks up a client property, and must also return empty values.
 pub fn client_tls_config<'a>(get: &dyn Fn(&str) -> Option<&'a str>) -> TlsConfig {
     let whole = |key: &str| get(key).map(|text| java_trim(text).to_owned());
     let text = |key: &str| whole(key).filter(|text| !text.is_empty());
@@ -35,7 +36,8 @@ pub fn client_tls_config<'a>(get: &dyn Fn(&str) -> Option<&'a str>) -> TlsConfig
 }
 
 impl Layers {
-    /// Reads the TLS settings of a listener. Values with its prefix override those without.
+    /// Reads the TLS settings of a listener. A setting with the listener's prefix overrides the unprefixed
+    /// one.
     pub fn tls_config(&self, listener: &str, protocol: SecurityProtocol) -> TlsConfig {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let value = |key: &str| {
@@ -46,7 +48,7 @@ impl Layers {
         };
         let whole = |key: &str| value(key).map(|value| value.to_string());
         let text = |key: &str| whole(key).filter(|text| !text.is_empty());
-        // A placeholder without a value stays as it is, so the key store cannot be opened.
+        // An unresolved config provider placeholder is left as it is, so opening the key store will fail.
         let reveal = |text: String| self.secrets.reveal(&text).unwrap_or(&text).to_owned();
         let secret = |key: &str| text(key).map(reveal);
         let list = |key: &str| Vec::from_value(value(key));
@@ -56,7 +58,8 @@ impl Layers {
             certificates: store.certificates.map(reveal),
             ..store
         };
-        // KIP-684: with SASL, certificates of clients are only requested if the listener's own key says so.
+        // KIP-684: a SASL listener requests client certificates only if `ssl.client.auth` is set with its
+        // prefix.
         let auth_key = "ssl.client.auth";
         let is_requested = !protocol.sasl() || self.set_text(&format!("{prefix}{auth_key}")).is_some();
         let client_auth = match text(auth_key).as_deref() {

@@ -1,5 +1,5 @@
-//! The typed configuration of a topic. Values of the topic override values of the broker, and these override
-//! the defaults.
+//! The typed configuration of a topic. Topic-level overrides take precedence over the broker's settings,
+//! which take precedence over the defaults.
 
 mod schema_validation;
 
@@ -19,7 +19,7 @@ use crate::{
     value::{Value, default_of},
 };
 
-/// The values that the configuration of a topic is read from.
+/// The sources of a topic's configuration: its overrides and the broker's settings.
 pub(crate) struct TopicValues<'a> {
     pub(crate) overrides: &'a Overrides,
     pub(crate) layers: &'a Layers,
@@ -43,7 +43,7 @@ impl TopicValues<'_> {
         self.get("remote.storage.enable")
     }
 
-    /// Returns the limits in one unit, `ms` or `bytes`.
+    /// Returns the retention limits and the copy lag for one unit, `ms` or `bytes`.
     pub(crate) fn retention(&self, unit: &'static str) -> Retention {
         let get = |name: &str| self.get::<i64>(&format!("{name}.{unit}"));
         Retention {
@@ -65,14 +65,15 @@ impl TopicValues<'_> {
         let copies = !self.get::<bool>("remote.log.copy.disable");
         let resolve = |unit| {
             let retention = self.retention(unit);
-            // Without copies, new records exist only locally. So they get the total retention.
+            // With uploads disabled, new records exist only on local disk, so the total retention applies
+            // there.
             let local = if copies { retention.effective_local() } else { retention.total };
             let local = local.max(-1);
             (local, if retention.copy_lag == -1 { local } else { retention.copy_lag })
         };
         let (local_retention_ms, lag_ms) = resolve("ms");
         let (local_retention_bytes, copy_lag_bytes) = resolve("bytes");
-        // Without any limit, Kafka never copies.
+        // If neither an age nor a size triggers the upload, Kafka never uploads the segment.
         let copy_lag_ms = if lag_ms < 0 && copy_lag_bytes < 0 { i64::MAX } else { lag_ms };
         Some(TopicTiering { copies, local_retention_ms, local_retention_bytes, copy_lag_ms, copy_lag_bytes })
     }
@@ -100,13 +101,14 @@ fields! {
     TopicConfig(from: TopicValues<'_>) {
         /// True if `cleanup.policy` contains `delete`.
         cleanup_delete: bool = { from.has_policy("delete") };
-        /// True if `cleanup.policy` contains `compact`. A tiered topic can only get that from a new default
-        /// of the broker. It then stays tiered, because its remote records would be deleted otherwise.
+        /// True if `cleanup.policy` contains `compact` and the topic is not tiered. A tiered topic can only
+        /// acquire that policy through a changed broker default. It then stays tiered and uncompacted,
+        /// because its remote records would otherwise be deleted.
         cleanup_compact: bool = { from.has_policy("compact") && !from.is_tiered() };
         /// `compression.type` and the level of that codec (KIP-390).
         compression: TargetCompression = { from.compression() };
         delete_retention_ms: i64 = "delete.retention.ms";
-        /// True if the topic has switched tiering off, and consents to the deletion of its remote records.
+        /// True if tiering is disabled and `remote.log.delete.on.disable` allows deleting the remote records.
         drops_remote: bool = { !from.wants_tiering() && from.get::<bool>("remote.log.delete.on.disable") };
         file_delete_delay_ms: i64 = "file.delete.delay.ms";
         /// Number of appended records after which the log is synced. `i64::MAX` leaves syncing to the kernel.
@@ -126,9 +128,9 @@ fields! {
         min_cleanable_dirty_ratio: f64 = "min.cleanable.dirty.ratio";
         min_compaction_lag_ms: i64 = "min.compaction.lag.ms";
         min_insync_replicas: usize = "min.insync.replicas";
-        /// `None` unless a mirror copies the topic, or has copied it.
+        /// `None` unless the topic is or was a mirror topic.
         mirror: Option<TopicMirror> = { TopicMirror::of(from.overrides) };
-        /// `None` unless a switch has made the topic writable.
+        /// `None` unless this is a former mirror topic that a cutover has made writable.
         mirror_switch: Option<ottla_types::FinishedSwitch> = { finished_switch(from.overrides) };
         preallocate: bool = "preallocate";
         /// -1 for no limit.
@@ -143,20 +145,20 @@ fields! {
         segment_jitter_ms: i64 = "segment.jitter.ms";
         segment_ms: i64 = "segment.ms";
         takes_dead_letters: bool = "errors.deadletterqueue.group.enable";
-        /// `None` unless the broker's switch is on, and `remote.storage.enable` is true.
+        /// `None` unless both `remote.log.storage.system.enable` and `remote.storage.enable` are true.
         tiering: Option<TopicTiering> = { from.tiering() };
-        /// True if the topic prefers a leader that may lack records to no leader.
+        /// True if an out-of-sync replica may be elected leader, at the risk of losing records.
         unclean_election: bool = "unclean.leader.election.enable";
     }
 }
 
 impl TopicConfig {
-    /// True if the next offsets of the topic belong to a mirror's source.
+    /// True if this is a mirror topic, whose next offsets are still assigned by the source cluster.
     pub fn is_copy(&self) -> bool {
         self.mirror.as_ref().is_some_and(|mirror| mirror.state.is_copy())
     }
 
-    /// Resolves the configuration of a topic. See [`stored`] for values that do not fit their keys.
+    /// Resolves the configuration of a topic. See [`stored`] for how invalid stored values are handled.
     pub fn resolve(overrides: &Overrides, layers: &Layers) -> Self {
         Self::read(&mut TopicValues { overrides, layers })
     }
@@ -167,17 +169,19 @@ impl TopicConfig {
 pub struct TopicTiering {
     /// False if `remote.log.copy.disable` is true (KIP-950).
     pub copies: bool,
-    /// Age after which a copied segment leaves the disk. -1 for no limit.
+    /// Age after which an uploaded segment is deleted from local disk. -1 for no limit.
     pub local_retention_ms: i64,
-    /// Size of the local log above which copied segments leave the disk. -1 for no limit.
+    /// Size of the local log above which uploaded segments are deleted from local disk. -1 for no limit.
     pub local_retention_bytes: i64,
-    /// Age at which a sealed segment is copied (KIP-1241). -1 if only the size counts.
+    /// Age at which a sealed segment is uploaded (KIP-1241). -1 if only `copy_lag_bytes` applies.
     pub copy_lag_ms: i64,
-    /// Size of the later segments at which a sealed segment is copied. -1 if only the age counts.
+    /// A sealed segment is uploaded once the segments after it reach this size. -1 if only `copy_lag_ms`
+    /// applies.
     pub copy_lag_bytes: i64,
 }
 
-/// The limits of a tiered topic in one unit, as they were set.
+/// The retention limits and the copy lag of a tiered topic for one unit, as configured: special values such
+/// as -2 are not resolved.
 #[derive(Clone, Copy)]
 pub(crate) struct Retention {
     pub(crate) unit: &'static str,
@@ -187,7 +191,7 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Returns the local limit. -2 stands for the total limit.
+    /// Returns the local retention, resolving -2 to the total retention.
     pub(crate) fn effective_local(&self) -> i64 {
         if self.local == -2 { self.total } else { self.local }
     }
@@ -205,12 +209,12 @@ impl FromValue for TimestampType {
 /// Replicas of a topic whose replication is throttled (KIP-73).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// None.
+    /// No replica is throttled.
     #[default]
     None,
-    /// All.
+    /// All replicas are throttled (`*`).
     All,
-    /// These, each as partition and broker.
+    /// The throttled replicas, as pairs of partition index and broker id.
     Some(Arc<[(i32, i32)]>),
 }
 
@@ -240,14 +244,15 @@ impl FromValue for ThrottledReplicas {
     }
 }
 
-/// Returns the value of a topic key that is in effect. `None` if it is null.
+/// Returns the effective value of a topic setting, or `None` if it is null.
 pub(crate) fn effective(key: &Key, overrides: &Overrides, layers: &Layers) -> Option<Value> {
     let own = overrides.get(key.name).and_then(|text| stored::topic_value(key, text));
     own.or_else(|| from_broker(key, layers)).or_else(|| default_of(key))
 }
 
-/// Returns the value of the broker keys behind a topic key, converted to the unit of the topic key. The key
-/// of the highest rank wins.
+/// Returns the value that a topic setting inherits from its broker synonyms, converted to the unit of the
+/// topic setting. The synonym with the highest precedence wins, for example `log.retention.ms` over
+/// `log.retention.hours`.
 fn from_broker(key: &Key, layers: &Layers) -> Option<Value> {
     let first = synonyms::of_topic_key(key.name)?;
     let (name, value) =

@@ -1,9 +1,10 @@
-//! The units of settings, for texts such as `7d` and `10 GiB`. Files and requests have only bare numbers.
+//! Parses and formats setting values in human-readable units, such as `7d` and `10 GiB`. Configuration files
+//! and requests contain only plain numbers.
 
-/// Names of durations, with their milliseconds.
+/// Duration suffixes, with their length in milliseconds.
 const TIMES: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1)];
-/// Names of sizes, with their bytes.
+/// Size suffixes, with their size in bytes.
 const SIZES: [(&str, u64); 8] = [
     ("TiB", 1 << 40),
     ("TB", 1_000_000_000_000),
@@ -14,10 +15,11 @@ const SIZES: [(&str, u64); 8] = [
     ("KiB", 1 << 10),
     ("kB", 1000),
 ];
-/// Further names that are read, but never shown.
+/// Additional duration suffixes that are accepted as input but never printed.
 const OTHER_TIMES: [(&str, u64); 4] =
     [("days", 86_400_000), ("hours", 3_600_000), ("m", 60_000), ("sec", 1000)];
-/// The same for sizes. Single letters have their meaning in Java's options.
+/// Additional size suffixes that are only accepted as input. Single letters are binary units, as in JVM
+/// options.
 const OTHER_SIZES: [(&str, u64); 7] = [
     ("Gi", 1 << 30),
     ("G", 1 << 30),
@@ -28,10 +30,10 @@ const OTHER_SIZES: [(&str, u64); 7] = [
     ("B", 1),
 ];
 
-/// The meaning of a setting's number.
+/// The unit of a numeric setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
-    /// A duration. The number counts steps of so many milliseconds.
+    /// A duration, with the length of the unit in milliseconds: `Time(1000)` is a setting in seconds.
     Time(u64),
     /// A size.
     Bytes,
@@ -40,7 +42,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Returns the unit that the end of a key's name tells.
+    /// Infers the unit from the suffix of a setting's name.
     pub fn of(key: &str) -> Option<Self> {
         let endings = [
             (".ms", Self::Time(1)),
@@ -56,7 +58,7 @@ impl Unit {
         endings.into_iter().find(|(ending, _)| key.ends_with(ending)).map(|(_, unit)| unit)
     }
 
-    /// Returns some valid texts, for a help.
+    /// Returns examples of valid input, for help texts.
     pub fn examples(self) -> &'static str {
         match self {
             Self::Time(_) => "7d, 12h, 30min or 500ms",
@@ -65,7 +67,7 @@ impl Unit {
         }
     }
 
-    /// Returns a number in the largest unit that fits, if possible without rounding.
+    /// Formats a number in the largest unit that fits, without rounding if possible.
     pub fn show(self, number: u64) -> String {
         let (amount, names) = match self {
             Self::Time(step) => (number.saturating_mul(step), &TIMES[..]),
@@ -82,7 +84,8 @@ impl Unit {
         if self == Self::BytesPerSecond { text + "/s" } else { text }
     }
 
-    /// Reads a whole number with a unit. Returns `None` unless that gives a whole number in this unit.
+    /// Parses an integer with a unit suffix and converts it to this unit. Returns `None` if the text is
+    /// malformed or the result is not an integer.
     pub fn read(self, text: &str) -> Option<u64> {
         let text = if self == Self::BytesPerSecond { text.trim_end_matches("/s") } else { text };
         let (number, name) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
@@ -90,7 +93,7 @@ impl Unit {
             Self::Time(step) => (step, TIMES.iter().chain(&OTHER_TIMES[..])),
             _ => (1, SIZES.iter().chain(&OTHER_SIZES[..])),
         };
-        // In a duration, `M` could mean months.
+        // Duration suffixes are case-sensitive, because `M` could mean months.
         let is_named = |known: &str| match self {
             Self::Time(_) => known == name.trim(),
             _ => known.eq_ignore_ascii_case(name.trim()),

@@ -1,4 +1,4 @@
-//! Checks dynamic values, with Kafka's error messages.
+//! Validates dynamic configs, with the same error messages as Kafka.
 
 mod group;
 pub(crate) mod tiering;
@@ -14,7 +14,7 @@ use crate::{
     value::{Value, has_duplicates},
 };
 
-/// Checks one value of a topic. Kafka answers INVALID_CONFIG if it is refused.
+/// Validates a single topic config. Kafka reports a failure as INVALID_CONFIG.
 ///
 /// # Errors
 /// Kafka's message.
@@ -32,10 +32,11 @@ fn check_names(scope: Scope, overrides: &Overrides) -> Result<(), String> {
     overrides.keys().try_for_each(|name| find(scope, name).map(drop))
 }
 
-/// Checks all values of a topic, each alone and together. Kafka answers INVALID_CONFIG if they are refused.
+/// Validates all configs of a topic, individually and in combination. Kafka reports a failure as
+/// INVALID_CONFIG.
 ///
 /// # Errors
-/// Kafka's message about the first invalid value or broken rule.
+/// Kafka's message for the first invalid value or violated constraint.
 pub fn validate_topic_overrides(overrides: &Overrides, layers: &Layers) -> Result<(), String> {
     check_names(Scope::Topic, overrides)?;
     overrides.iter().try_for_each(|(name, text)| validate_topic_override(name, text))?;
@@ -50,17 +51,18 @@ pub fn validate_topic_overrides(overrides: &Overrides, layers: &Layers) -> Resul
     tiering::check(overrides, layers)
 }
 
-/// Checks all new values of an existing topic, which had the values `before`.
+/// Validates a change of an existing topic's configs from `before` to `after`.
 ///
 /// # Errors
-/// As [`validate_topic_overrides`]. Also if the change would lose remote records without consent (KIP-950).
+/// As for [`validate_topic_overrides`], and also if the change disables tiering without allowing the deletion
+/// of the remote records (KIP-950).
 pub fn validate_topic_change(before: &Overrides, after: &Overrides, layers: &Layers) -> Result<(), String> {
     validate_topic_overrides(after, layers)?;
     tiering::check_change(before, after, layers)
 }
 
-/// Checks the values of a broker resource (KIP-226). Kafka answers INVALID_REQUEST if they are refused.
-/// Unknown keys pass, because they may belong to plugins.
+/// Validates the dynamic configs of a broker resource (KIP-226). Kafka reports a failure as INVALID_REQUEST.
+/// Unknown names are accepted, because they may belong to plugins.
 ///
 /// # Errors
 /// Kafka's message.
@@ -86,7 +88,7 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
             ));
         }
         Value::parse(key, text).map_err(|error| error.to_string())?;
-        // The next start would refuse such a value.
+        // Reject the value now, because the broker would refuse it at its next startup.
         if key.status == crate::Status::Refused && crate::refused::is_unsupported(key, text) {
             return Err(format!("Ottla supports only the default of {}.", key.name));
         }

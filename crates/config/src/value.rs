@@ -1,4 +1,4 @@
-//! Parses, checks and prints values as Kafka does, with its error messages.
+//! Parses, validates and prints config values the way Kafka does, with the same error messages.
 
 use std::{collections::HashSet, fmt};
 
@@ -22,7 +22,7 @@ pub enum Value {
     List(Vec<String>),
 }
 
-/// The reason why a text is no valid value of its key. It is displayed as Kafka's message.
+/// Why a string is not a valid value for a setting. `Display` prints Kafka's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     /// The value does not have the key's type, or is out of range.
@@ -59,7 +59,7 @@ fn invalid(key: &Key, value: impl fmt::Display, problem: impl fmt::Display) -> V
     ValueError::Invalid { key: key.name, value: value.to_string(), problem: problem.to_string() }
 }
 
-/// Trims as Java does, which also removes all control characters below the space.
+/// Trims like Java's `String.trim`, which removes spaces and all control characters below U+0020.
 pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
@@ -101,7 +101,7 @@ pub(crate) fn has_duplicates(key: &Key, text: &str) -> bool {
     is_checked && !text.split(',').all(|item| seen.insert(java_trim(item)))
 }
 
-/// Keeps the first of equal items (KIP-1161).
+/// Removes duplicate items, keeping the first occurrence (KIP-1161).
 fn drop_duplicates(items: &mut Vec<String>) {
     let mut seen = HashSet::with_capacity(items.len());
     items.retain(|item| seen.insert(item.clone()));
@@ -207,8 +207,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// Parses as Java's `Double.parseDouble`, except hexadecimal numbers. A type letter may follow (`0.5f`), and
-/// Rust's other spellings of `NaN` and `Infinity` are refused.
+/// Parses like Java's `Double.parseDouble`, except for hexadecimal numbers. A type suffix (`0.5f`) is
+/// accepted, and the additional spellings of `NaN` and `Infinity` that Rust allows are rejected.
 fn read_double(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if unsigned.starts_with(|c: char| c == '.' || c.is_ascii_digit()) {

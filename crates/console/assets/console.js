@@ -22,7 +22,7 @@ async function load(url, options) {
     }
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const why = page.querySelector("main [role=alert]")?.textContent ?? "The console does not answer.";
-    byId("stale").textContent = `These values are old. ${why}`;
+    byId("stale").textContent = `These values are out of date. ${why}`;
     byId("stale").hidden = response.ok;
     return response.ok ? page : null;
   } catch {

@@ -1,4 +1,8 @@
-//! The steps of every change: the form, the same command, a confirmation, the audit line, and a notice.
+//! The flow that every change in the console follows.
+//!
+//! A page describes its change as a [`Change`]. This module shows the form with a preview and the equivalent
+//! shell command, and asks the user to type a name if the change is destructive. It then applies the change,
+//! writes the audit log, and shows a notice on the next page.
 
 use std::collections::VecDeque;
 
@@ -17,7 +21,7 @@ use crate::{
 const MAX_NOTICES: usize = 32;
 /// Maximum number of characters of a command in a notice. A longer one is left out.
 pub(crate) const MAX_COMMAND: usize = 16 << 10;
-/// Maximum number of characters of a change in the audit log. The rest is cut.
+/// Maximum number of characters of a change in the audit log. Longer descriptions are truncated.
 const MAX_LOGGED: usize = 600;
 
 /// A change, as the current values of its form describe it.
@@ -28,23 +32,23 @@ pub(crate) struct Change {
     pub action: &'static str,
     /// Explanations and inputs.
     pub fields: Markup,
-    /// Effects of the current values. The script renews them after each input.
+    /// The effects that the current values would have. The browser script refreshes them after each input.
     pub preview: Markup,
     /// The shell command that makes the same change, without secrets.
     pub command: String,
-    /// The name that the user must type, because the change destroys something.
+    /// The name that the user must type to confirm a destructive change.
     pub confirm: Option<String>,
-    /// True if the current values destroy nothing. The form then hides its question for the name.
+    /// True if the current values destroy nothing, in which case the form hides the confirmation field.
     pub is_harmless: bool,
-    /// A sentence for the notice and the audit log. It has no secrets and no contents of records.
+    /// A sentence for the notice and the audit log. It must not contain secrets or record contents.
     pub done: String,
-    /// The page for a user who cancels.
+    /// The page to return to if the user cancels.
     pub back: String,
     /// The page after the change, if it differs from `back`.
     pub next: Option<String>,
 }
 
-/// The outcomes of the latest changes, for the pages that follow them.
+/// Success messages of the latest changes, shown on the page to which each change redirects.
 #[derive(Default)]
 pub(crate) struct Notices(VecDeque<(String, Option<Principal>, Markup)>);
 
@@ -57,7 +61,7 @@ impl Notices {
 }
 
 impl Change {
-    /// Shows the form. Runs `make` only if the user has sent the form, and has confirmed it.
+    /// Shows the form, or runs `make` if the user has submitted and confirmed it.
     pub(crate) async fn offer(
         self,
         request: &Request,
@@ -87,12 +91,13 @@ impl Change {
         if request.given("preview").is_some() {
             return Ok(Reply::Part(self.effects()));
         }
-        // An input cannot hold control characters.
+        // An HTML input cannot contain control characters, so they are ignored in the name.
         let is_confirmed = |name: &String| name.replace(char::is_control, "") == request.text("confirm");
         let asked = if self.is_harmless { None } else { self.confirm.as_ref() };
         let outcome = match asked.is_none_or(is_confirmed) {
             true => make.await.inspect_err(|fault| {
-                // Some brokers may have destroyed their part before the error.
+                // A destructive change is audited even if it fails, because some brokers may already have
+                // applied it.
                 if asked.is_some() {
                     audit_failure(request, &self.title, fault);
                 }
@@ -113,7 +118,7 @@ impl Change {
     fn effects(&self) -> Markup {
         html! {
             div.harmless[self.is_harmless] { (self.preview) }
-            (html::command("The same on the command line", &self.command))
+            (html::command("Equivalent command", &self.command))
         }
     }
 
@@ -145,7 +150,7 @@ impl Change {
         audit(request, "console_change", "Changed in the console", &self.done);
         let notice = html! {
             p { (self.done) }
-            @if self.command.len() <= MAX_COMMAND { (html::command("The same on the command line", &self.command)) }
+            @if self.command.len() <= MAX_COMMAND { (html::command("Equivalent command", &self.command)) }
         };
         let id = format!("{:x}", (request.shared.parts.random)());
         let mut notices = request.shared.notices.lock();
@@ -156,24 +161,26 @@ impl Change {
     }
 }
 
-/// False if the form will not be shown. An urgent change then need not wait for brokers that hang.
+/// False if the form will not be shown. Skipping the preview then keeps an urgent change from waiting for
+/// unresponsive brokers.
 pub(crate) fn needs_preview(request: &Request, name: &str) -> bool {
     let is_confirmed =
         request.is_post && request.given("preview").is_none() && request.text("confirm") == name;
     request.may_change() && !is_confirmed
 }
 
-/// Logs a change that has failed, and may still have taken effect.
+/// Writes an audit log entry for a change that failed but may still have taken effect.
 pub(crate) fn audit_failure(request: &Request, title: &str, fault: &PageError) {
     audit(request, "console_change_failed", "Failed in the console", &format!("{title}: {}", fault.text));
 }
 
-/// Logs a change. Controllers log only their own decisions, so a purge or a reset would have no line.
+/// Writes an audit log entry. Controllers only log their own decisions, so a purge or an offset reset would
+/// otherwise leave no trace.
 fn audit(request: &Request, event: &str, outcome: &str, done: &str) {
     let principal = request.user.as_ref().map_or("", Principal::as_str);
     let address = request.remote.address.ip().to_string();
     let done: String = done.chars().take(MAX_LOGGED).collect();
-    // Quotes keep a name from forging the rest of the line.
+    // The values are quoted, so that a crafted name cannot forge the rest of the line.
     info!(
         target: "ottla.audit",
         event,

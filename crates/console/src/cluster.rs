@@ -1,4 +1,4 @@
-//! Questions to all brokers. The answers name the brokers that are missing.
+//! Sends requests to all brokers, and keeps track of those that did not respond.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::{
     request::{PageError, Result},
 };
 
-/// The answers of the brokers to one request.
+/// The brokers' responses to one request.
 pub(crate) struct Answers<T> {
     /// All registered brokers, sorted by id.
     pub nodes: Vec<Node>,
@@ -29,7 +29,7 @@ impl<T> Answers<T> {
         self.by_node.values()
     }
 
-    /// Returns the brokers without an answer.
+    /// Returns the brokers that did not respond.
     pub(crate) fn missing(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !self.by_node.contains_key(&node.id))
     }
@@ -37,19 +37,20 @@ impl<T> Answers<T> {
     /// Returns a warning if brokers are missing.
     pub(crate) fn warning(&self) -> Markup {
         let missing: Vec<_> = self.missing().map(|node| node.id).collect();
-        let text = html! { "No answer from broker " (html::list(&missing)) ". This page lacks the values from there." };
+        let text = html! { "No answer from broker " (html::list(&missing)) ". Its values are missing from this page." };
         html! { @if !missing.is_empty() { (html::alert(Tone::Warn, &text)) } }
     }
 }
 
 impl Answers<Report> {
-    /// True if the user lacks the permission for a part.
+    /// True if the user lacks the permission for a section of the report.
     pub(crate) fn denies(&self, part: i32) -> bool {
         self.all().any(|report| report.denied & part != 0)
     }
 }
 
-/// Sends a request once to each broker that runs. `read` returns `None` for a useless response.
+/// Sends a request once to each unfenced broker. If `read` returns `None` for a response, that broker counts
+/// as missing.
 pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
     client: &Client,
     request: impl Fn(i16) -> R + Sync,
@@ -66,7 +67,7 @@ pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
     Ok(Answers { nodes, by_node })
 }
 
-/// Returns parts of the reports of all brokers. `name` limits them to one topic or group.
+/// Returns the selected report sections from all brokers. `name` restricts them to one topic or group.
 pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> Result<Answers<Report>> {
     ask_all(
         client,
@@ -76,14 +77,14 @@ pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> 
     .await
 }
 
-/// Returns parts of the report of any broker.
+/// Returns the selected report sections from any one broker.
 pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
     let request = |_| OttlaReportRequest { parts, ..Default::default() };
     let report = client.call("report", To::Any, request, |_, answer| {
         Error::check(answer.error_code, None).map(|()| parse(&answer))
     });
     report.await?.ok_or_else(|| {
-        PageError::invalid("A broker has sent a malformed report. Let all nodes run the same version.")
+        PageError::invalid("A broker has sent a malformed report. Check that all nodes run the same version.")
     })
 }
 
@@ -113,13 +114,13 @@ pub(crate) fn leaders<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Leader
     topics.into_iter().flat_map(of_topic).collect_tree()
 }
 
-/// Asks the leaders for offsets. Omits partitions without an answer.
+/// Requests offsets from the leaders. Partitions whose lookup fails are omitted.
 pub(crate) async fn offsets(client: &Client, leaders: &Leaders, spec: Spec) -> BTreeMap<TopicPartition, i64> {
     let offsets = client.offsets_at(Vec::from_iter(leaders.clone()), spec).await;
     offsets.into_iter().filter_map(|(at, offset)| Some((at, offset.ok()?))).collect_tree()
 }
 
-/// Returns the offsets that each partition has. Omits partitions without an answer.
+/// Returns the offset range of each partition. Partitions whose lookup fails are omitted.
 pub(crate) async fn ranges(
     client: &Client,
     leaders: &Leaders,

@@ -12,7 +12,8 @@ use crate::{
     html,
 };
 
-/// The offsets of some partitions. The gaps of compaction and the markers of transactions count as records.
+/// The offset ranges of a set of partitions. Record counts are derived from them, so they include offsets
+/// removed by compaction and transaction markers.
 pub(crate) struct Contents {
     leaders: Leaders,
     /// Only the partitions whose leaders have answered.
@@ -25,7 +26,8 @@ impl Contents {
         Self { ranges: cluster::ranges(client, &leaders).await, leaders }
     }
 
-    /// Returns the part before the first record from this time on. The time is in milliseconds since 1970.
+    /// Returns the ranges that precede the first record at or after `time`, which is in milliseconds since
+    /// 1970.
     pub(crate) async fn before(&self, client: &Client, time: i64) -> Self {
         let firsts = cluster::offsets(client, &self.leaders, Spec(time.max(0))).await;
         let older = |(at, all): (&TopicPartition, &Range<i64>)| match *firsts.get(at)? {

@@ -9,11 +9,11 @@ pub struct ConsoleCounts {
     pub pages: Counter,
     /// Changes that were made.
     pub changes: Counter,
-    /// Dead letters that were sent again.
+    /// Dead letters that were resent.
     pub resent: Counter,
     /// Logins with a wrong name or password.
     pub failed_logins: Counter,
-    /// Requests that were refused for their host name or origin, or by a limit.
+    /// Requests that were rejected because of their host name, their origin, or a limit.
     pub refused: Counter,
 }
 
@@ -22,7 +22,7 @@ impl Source for ConsoleCounts {
         for (name, help, counter) in [
             ("pages", "Pages that the console has served", &self.pages),
             ("changes", "Changes that were made in the console", &self.changes),
-            ("resent_dead_letters", "Dead letters that the console has sent again", &self.resent),
+            ("resent_dead_letters", "Dead letters that the console has resent", &self.resent),
             ("failed_logins", "Logins to the console with a wrong name or password", &self.failed_logins),
             (
                 "refused_requests",

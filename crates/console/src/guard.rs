@@ -1,4 +1,4 @@
-//! Keeps other web pages from using the console.
+//! Protects the console against cross-site requests, injected scripts and framing.
 
 use axum::http::HeaderMap;
 
@@ -16,16 +16,16 @@ pub(crate) const HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
 ];
 
-/// Checks the web page that has caused a request. The HTTP layer has checked the host name.
+/// Rejects cross-site requests. The HTTP layer has already checked the host name.
 ///
 /// # Errors
-/// The reason for a refusal, with the remedy.
+/// The reason for the rejection, and what the user can do.
 pub(crate) fn check(headers: &HeaderMap, is_post: bool) -> Result<(), &'static str> {
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = header("host").unwrap_or_default();
     let origin = header("origin").map(|origin| origin.split_once("://").map_or("", |(_, rest)| rest));
     let has_own_origin = origin.map_or(!is_post, |origin| origin.eq_ignore_ascii_case(host));
-    // Links from other sites are allowed. Their images and scripts are not: they could start searches.
+    // Other sites may link to the console, but not load it as an image or script, which could start searches.
     let is_link = !is_post && header("sec-fetch-dest") == Some("document");
     let has_own_site = matches!(header("sec-fetch-site"), None | Some("same-origin" | "none"));
     if !has_own_origin || !(has_own_site || is_link) {

@@ -1,4 +1,5 @@
-//! The samples of all brokers. The console keeps those that it has seen, because a broker's end loses them.
+//! The chart samples of all brokers. The console keeps those that it has seen, because a broker loses its
+//! samples when it stops.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ impl History {
         }
     }
 
-    /// Joins the brokers' values of each time.
+    /// Returns one value for each sample time, combining the brokers' values with `join`.
     pub(crate) fn series(
         &self,
         value: fn(&Sample) -> Option<f32>,
@@ -29,7 +30,8 @@ impl History {
         self.0.iter().filter_map(|(time, samples)| Some((*time, joined(samples)?))).collect_tree()
     }
 
-    /// Returns for each time whether all brokers that ran then have a sample that `counts`.
+    /// Returns for each sample time whether it is complete: every broker that was running then has a sample
+    /// for which `counts` is true.
     pub(crate) fn coverage(&self, now: u32, counts: fn(&Sample) -> bool) -> BTreeMap<u32, bool> {
         let is_whole = |samples: &BTreeMap<NodeId, Sample>| {
             samples.values().all(|sample| counts(sample) && sample.brokers <= samples.len())

@@ -1,4 +1,4 @@
-//! The frame of all pages, and the parts that they share. Templates escape every value.
+//! The page layout and the components that pages share. The templates escape every value.
 
 pub(crate) mod chart;
 mod difference;
@@ -35,7 +35,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("/access", "Access"),
 ];
 
-/// The meaning of a colour. Words always say the same.
+/// The meaning of a color. The text always conveys the same meaning, so that nothing depends on color alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tone {
     Bad,
@@ -94,7 +94,7 @@ pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup 
                     }
                 }
                 main #main {
-                    div #stale .alert.warn role="status" hidden { "The console does not answer. These values are old." }
+                    div #stale .alert.warn role="status" hidden { "The console is not responding. These values are out of date." }
                     @if let Some(notice) = notice { (notice) }
                     (body)
                 }
@@ -124,7 +124,7 @@ pub(crate) fn action(request: &Request, name: &str, url: &str) -> Markup {
     html! { @if request.may_change() { a.button href=(url) { (name) } } }
 }
 
-/// Returns links to the views of one object.
+/// Returns the tab bar that links the views of one object.
 pub(crate) fn tabs(request: &Request, tabs: &[(&str, &str)], parameters: &[(&str, &str)]) -> Markup {
     html! {
         nav.tabs aria-label="Views" {
@@ -135,7 +135,7 @@ pub(crate) fn tabs(request: &Request, tabs: &[(&str, &str)], parameters: &[(&str
     }
 }
 
-/// Marks a part of a page that the script renews.
+/// Marks a part of a page that the browser script refreshes periodically.
 pub(crate) fn live(part: &Markup) -> Markup {
     html! { div #live { (part) } p.hint { button #pause hidden { "Pause updates" } } }
 }
@@ -144,7 +144,7 @@ pub(crate) fn alert(tone: Tone, text: &Markup) -> Markup {
     html! { div class={ "alert " (tone.class()) } role=(if tone == Tone::Bad { "alert" } else { "status" }) { (text) } }
 }
 
-/// Returns the description of what a change destroys.
+/// Returns a warning that describes what a change destroys.
 pub(crate) fn harm(text: &Markup) -> Markup {
     alert(Tone::Warn, text)
 }
@@ -158,17 +158,18 @@ pub(crate) fn command(label: &str, command: &str) -> Markup {
     html! { div.command { div { span.hint { (label) } button.copy type="button" { "Copy" } } pre { (command) } } }
 }
 
-/// Returns large figures with their names.
+/// Returns a row of tiles, each with a label and a large value.
 pub(crate) fn tiles(tiles: &[(&str, String)]) -> Markup {
     html! { dl.tiles { @for (name, value) in tiles { div { dt { (name) } dd { (value) } } } } }
 }
 
-/// Returns a text in place of an empty list.
+/// Returns the placeholder for an empty list.
 pub(crate) fn empty(text: &str) -> Markup {
     html! { p.card.empty { (text) } }
 }
 
-/// Returns a table. The name of a column with numbers begins with `#`, and a hidden name with `_`.
+/// Returns a table. In `columns`, the prefix `#` marks a numeric column, and `_` a header that is visually
+/// hidden.
 pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
     html! {
         div.table role="region" aria-label=(name) tabindex="0" {
@@ -214,7 +215,7 @@ pub(crate) fn filter(request: &Request, label: &str, kept: &[&str], more: &Marku
     }
 }
 
-/// Returns a test for the filter of a list. Case does not matter.
+/// Returns a case-insensitive predicate for the search text in the parameter `q`.
 pub(crate) fn matcher(request: &Request) -> impl Fn(&str) -> bool + use<> {
     let wanted = request.text("q").trim().to_lowercase();
     move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
@@ -231,7 +232,7 @@ pub(crate) fn field(label: &str, name: &str, value: &str, help: &str) -> Markup 
     }
 }
 
-/// Returns a choice among values, each with its name.
+/// Returns a drop-down list. Each option is a value and its label.
 pub(crate) fn choice(request: &Request, label: &str, name: &str, options: &[(&str, &str)]) -> Markup {
     html! {
         label.field {
@@ -250,12 +251,13 @@ pub(crate) fn check_box(request: &Request, label: &str, name: &str) -> Markup {
 pub(crate) fn check_box_with(label: &str, name: &str, is_checked: bool) -> Markup {
     html! {
         label.check { input type="checkbox" name=(name) checked[is_checked]; (label) }
-        // A browser sends nothing for a cleared box. Without this value, the URL's value would count.
+        // A browser sends nothing for an unchecked box. Without this empty value, the parameter in the URL
+        // would apply instead.
         input type="hidden" name=(name) value="";
     }
 }
 
-/// Returns a bar for a share from 0 to 1.
+/// Returns a progress bar for a fraction between 0 and 1.
 pub(crate) fn bar(share: f64, label: &str) -> Markup {
     let share = if share.is_finite() { share.clamp(0.0, 1.0) } else { 0.0 };
     html! { progress value=(format!("{share:.3}")) aria-label=(label) {} }

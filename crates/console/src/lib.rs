@@ -1,20 +1,20 @@
-//! The console in the browser (ADR 0034, docs/console.md).
+//! The web console (ADR 0034, docs/console.md).
 //!
-//! Each page is a Kafka client that acts as its user. So brokers apply ACLs and quotas, and this crate
-//! decides no permission, except for an outside schema registry. Pages are rendered here, and a small script
-//! keeps them up to date.
+//! Each page is a Kafka client that acts as the logged-in user. The brokers therefore apply ACLs and quotas,
+//! and this crate makes no authorization decisions, except for an external schema registry. Pages are
+//! rendered on the server, and a small browser script keeps them up to date.
 //!
 //! | Module | Task |
 //! |---|---|
 //! | `server` | the table of pages; runs each request on a thread of its own |
-//! | `guard`, `sessions` | refuse other web pages; remember logins |
+//! | `guard`, `sessions` | reject cross-site requests; keep login sessions |
 //! | `request` | one request: its parameters, its user and its client |
-//! | `cluster` | asks all brokers, and tolerates those that do not answer |
-//! | `change` | the form, the command and the audit line of each change |
+//! | `cluster` | queries all brokers, and tolerates those that do not respond |
+//! | `change` | the form, the equivalent command and the audit log entry of each change |
 //! | `records` | reads and searches partitions, on one thread |
-//! | `registry` | asks a schema registry, and keeps parsed schemas |
-//! | `memory` | limits responses, running pages and unsent pages |
-//! | `pages`, `html` | the views, and their shared parts |
+//! | `registry` | queries a schema registry, and caches parsed schemas |
+//! | `memory` | limits the memory of responses, of pages being rendered and of unsent pages |
+//! | `pages`, `html` | the views, and their shared components |
 
 mod change;
 mod cluster;
@@ -60,7 +60,7 @@ pub fn site(config: &BrokerConfig) -> Site {
     Site { name: "console", host_names, has_tls, login_listener }
 }
 
-/// Parts of a node that the console uses.
+/// The components of a node that the console depends on.
 pub struct ConsoleParts {
     /// Version and commit of this node.
     pub build: Build,
@@ -70,7 +70,7 @@ pub struct ConsoleParts {
     pub configs: watch::Receiver<Arc<BrokerConfig>>,
     /// The metadata of this node. The console only reads the brokers' listeners and the cluster's size.
     pub image: Arc<ImageCell>,
-    /// The ACLs, for the question whether a user may do something. `None` if the node has no authorizer.
+    /// The authorizer, for checking whether a user has a permission. `None` if the node has no authorizer.
     pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
     /// The schema registry of this node, if it has one.
     pub registry: Option<LocalRegistry>,
@@ -84,17 +84,18 @@ pub struct ConsoleParts {
     pub tls: Option<Arc<Tls>>,
     /// Checks host names and logins.
     pub gate: Arc<Gate>,
-    /// Counters for the page of metrics.
+    /// The console's counters, which the metrics page exports.
     pub counts: Arc<ConsoleCounts>,
-    /// Counters of the node, for the use of memory.
+    /// The node's metrics, to which the console reports its memory usage.
     pub metrics: Arc<Metrics>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
-    /// Returns random numbers that nobody can predict.
+    /// Returns unpredictable random numbers.
     pub random: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
-/// A running console. A drop ends its pages and its job. Running moves go on.
+/// A running console. Dropping it cancels its requests and its balancing job, but reassignments that have
+/// already started continue.
 #[derive(Debug)]
 pub struct Console {
     _server: Task,
@@ -106,9 +107,9 @@ struct ConsoleState {
     parts: ConsoleParts,
     /// Name of the session's cookie. The name includes the port, because browsers share cookies among ports.
     cookie: String,
-    /// The start of all paths. Pages do not see it.
+    /// The prefix of all paths. Page handlers see paths without it.
     prefix: String,
-    /// The secret key of the forms' tokens.
+    /// The secret key for the CSRF tokens of forms.
     tokens: RandomState,
     sessions: Mutex<sessions::Sessions>,
     notices: Mutex<change::Notices>,
@@ -125,14 +126,14 @@ struct ConsoleState {
 }
 
 impl Console {
-    /// Begins to serve. If the address cannot be used, only logs a warning.
+    /// Starts serving. If the address cannot be bound, it only logs a warning and returns `None`.
     pub async fn start(parts: ConsoleParts) -> Option<Self> {
         let config = parts.configs.borrow().console.clone();
         let address = config.address.unwrap_or_default();
         let bound = TcpListener::bind(&address).await.and_then(|it| Ok((it.local_addr()?, it)));
         let (local, listener) = bound
             .inspect_err(|why| {
-                warn!("There is no console: cannot listen on ottla.console.address={address}: {why}")
+                warn!("The console is off: cannot listen on ottla.console.address={address}: {why}")
             })
             .ok()?;
         let tls = parts.tls.clone();
@@ -176,15 +177,15 @@ impl Console {
     }
 }
 
-/// Logs the settings for logins that may surprise the operator.
+/// Logs login settings that may surprise the operator.
 fn report_logins(parts: &ConsoleParts, local: SocketAddr) {
     let named = parts.configs.borrow().console.login_listener.clone();
     match (parts.gate.entrances().as_deref(), named) {
         (Err(why), Some(_)) => warn!("No user can log in to the console. {why}"),
-        // The console is on by default, so the operator may not want it.
+        // Not a warning, because the console is on by default and the operator may not intend to use it.
         (Err(why), None) => info!("No user can log in to the console. {why}"),
         (Ok([Entrance::Open]), Some(name)) => {
-            warn!("The console asks for no login, because ottla.console.login.listener={name} asks for none");
+            warn!("The console needs no login, because ottla.console.login.listener={name} requires none");
         }
         (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
@@ -202,7 +203,8 @@ impl ConsoleState {
         self.memory.used() + self.schemas.lock().bytes()
     }
 
-    /// Runs work on this thread, which must not be a worker. `None` if the console ends first.
+    /// Blocks on `work`, so it must not be called on a runtime worker. Returns `None` if the console shuts
+    /// down first.
     fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut runs = self.runs.clone();
         Handle::current().block_on(async {

@@ -1,10 +1,14 @@
-//! Divides the console's part of the memory budget (ADR 0066).
+//! Divides the console's memory pool among its uses (ADR 0066).
+//!
+//! A page that needs much memory reserves a [`Share`] before it runs, and a large rendered page stays
+//! accounted for until the browser has read it. So that a stalled browser cannot hold that memory forever,
+//! its page is dropped when another page needs the space.
 //!
 //! | Sixteenths | Use |
 //! |--:|---|
 //! | 3 | fetched batches |
 //! | 5 | the one batch that is being decompressed |
-//! | 6 | the shares of large pages and of pages with records, and unsent pages; with a registry, 1 is for schemas |
+//! | 6 | reservations of large pages and of pages with records, and unsent pages; with a registry, 1 is for schemas |
 //! | 2 | the other responses that small pages read |
 
 mod intake;
@@ -27,11 +31,12 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Lowest limit for a batch or a record in bytes. Batches of Kafka's default size fit in any budget.
+/// Lower bound of the size limit for a batch or a record, in bytes, so that batches of Kafka's default size
+/// fit in any budget.
 const MIN_RECORD_LIMIT: usize = 1280 << 10;
-/// Bytes of a page that its connection gets at a time. A shorter page goes there at once.
+/// Size of the chunks in which a page is passed to its connection. A shorter page is passed in one piece.
 const PIECE: usize = 32 << 10;
-/// Time that a browser may read nothing. Later, its page is dropped if another one needs room.
+/// How long a browser may go without reading before its page can be dropped to free memory for another one.
 const GRACE: Duration = Duration::from_secs(3);
 
 struct Unsent {
@@ -41,21 +46,22 @@ struct Unsent {
 }
 
 pub(crate) struct Memory {
-    /// Maximum size in bytes of a fetched batch, and of a decompressed record. Pages only name a larger one.
+    /// Maximum size in bytes of a fetched batch, and of a decompressed record. Pages list a larger one
+    /// without its contents.
     pub record_limit: usize,
     /// Free bytes for fetched batches.
     pub fetches: Arc<Semaphore>,
     fetch_limit: usize,
     pub page_limit: usize,
-    /// Bytes of all [`Intake`]s beyond their shares.
+    /// Total bytes by which all [`Intake`]s exceed their reservations.
     pub intakes: Arc<AtomicUsize>,
     pages: watch::Sender<usize>,
-    /// Keeps small pages from starving a large one.
+    /// Serves reservations in order, so that small pages cannot starve a large one.
     line: tokio::sync::Mutex<()>,
     unsent: Mutex<Vec<Weak<Mutex<Option<Unsent>>>>>,
 }
 
-/// Bytes that count until this value is dropped.
+/// A memory reservation, which is released when this value is dropped.
 pub(crate) struct Share {
     bytes: usize,
     used: watch::Sender<usize>,
@@ -94,7 +100,8 @@ impl Memory {
         fetched + *self.pages.borrow() + self.intakes.load(Ordering::Relaxed)
     }
 
-    /// Waits until a page may use `bytes`. A very large page runs alone. The caller must hold no other share.
+    /// Waits until `bytes` can be reserved. A very large page reserves the whole limit and therefore runs
+    /// alone. The caller must not hold another reservation.
     pub(crate) async fn reserve(&self, bytes: usize) -> Share {
         let bytes = bytes.min(self.page_limit);
         let _turn = self.line.lock().await;
@@ -102,7 +109,7 @@ impl Memory {
         self.take(bytes)
     }
 
-    /// Waits until `bytes` are free. Drops the pages of stalled browsers for that.
+    /// Waits until `bytes` are free, dropping the pages of stalled browsers if necessary.
     pub(crate) async fn make_room(&self, bytes: usize) {
         let mut used = self.pages.subscribe();
         while *used.borrow_and_update() + bytes > self.page_limit {
@@ -124,7 +131,7 @@ impl Memory {
         Share { bytes, used: self.pages.clone() }
     }
 
-    /// Returns the body for a finished page, which counts until it is sent.
+    /// Returns the HTTP body for a rendered page, whose memory stays accounted for until it is sent.
     pub(crate) fn body(&self, mut page: Vec<u8>) -> Body {
         page.shrink_to_fit();
         let length = page.len();
@@ -136,7 +143,7 @@ impl Memory {
         let mut unsent = self.unsent.lock();
         unsent.retain(|page| page.strong_count() > 0);
         unsent.push(Arc::downgrade(&page));
-        // A slice in the connection's queue would keep the whole page, so pieces are copies.
+        // The chunks are copies, because a slice in the connection's queue would keep the whole page alive.
         let pieces = (0..length).step_by(PIECE).map(move |at| match &mut *page.lock() {
             Some(page) => {
                 page.last_read = Instant::now();

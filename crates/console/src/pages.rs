@@ -1,4 +1,4 @@
-//! The views and their changes. `server.rs` gives each one its path.
+//! The handlers of all views and forms. `server.rs` maps paths to them.
 
 pub(crate) mod acls;
 pub(crate) mod balance;

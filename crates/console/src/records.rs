@@ -1,4 +1,8 @@
 //! Reads a topic in both directions, and searches it.
+//!
+//! Kafka can only fetch forward, so each partition is read in windows of offsets, which move backward when
+//! the newest records come first. A window grows while it contains little data, and is retried with a smaller
+//! size if a backward read exceeds the byte limit. The rows of all partitions are then merged by timestamp.
 
 mod decoder;
 mod fetch;
@@ -20,17 +24,18 @@ use crate::{
     request::{PageError, Request, Result},
 };
 
-/// Bytes of records after which a window is given up, and a smaller one is tried.
+/// Bytes of records after which reading a window stops. A backward read then retries with a smaller window.
 pub(crate) const MAX_WINDOW_BYTES: usize = 32 << 20;
 /// Offsets in the first window of a search.
 const FIRST_SEARCH_WINDOW: i64 = 4096;
-/// Time in milliseconds after which a search returns its progress. The browser then asks for the next step.
+/// Time in milliseconds after which a search returns its progress. The browser then requests the next step.
 const STEP_MS: i64 = 700;
-/// Time in milliseconds after which a page is sent with the records that it has.
+/// Time in milliseconds after which a page is sent with the records collected so far.
 const PAGE_MS: i64 = 5000;
 /// Number of partitions that are read at a time.
 const AT_ONCE: usize = 16;
-/// Number of rows that all partitions of a page hold together. Further ones are read again.
+/// Maximum number of rows buffered for all partitions of a page together. Rows beyond that are read again
+/// when they are needed.
 const MAX_HELD_ROWS: usize = 2000;
 
 /// A record in a list.
@@ -43,7 +48,7 @@ pub(crate) struct Row {
     pub fate: Fate,
 }
 
-/// The unread part of a partition.
+/// A cursor over the unread offsets of a partition.
 pub(crate) struct Reader<'a> {
     pub source: Source<'a>,
     unread: Range<i64>,
@@ -78,7 +83,7 @@ impl<'a> Reader<'a> {
         self.rows.is_empty() && !self.unread.is_empty() && self.fault.is_none()
     }
 
-    /// Reads the next window, and keeps `kept` of the wanted records at most.
+    /// Reads the next window, and buffers at most `kept` matching records.
     async fn read(&mut self, wanted: &Wanted, kept: usize) {
         let Range { start, end } = self.unread;
         let window = match self.is_backward {
@@ -95,7 +100,7 @@ impl<'a> Reader<'a> {
             let Item { offset, timestamp, fate, record, .. } = *item;
             let texts = Texts::of(decoder, record);
             bytes += item.bytes + texts.bytes;
-            // A record that is too large may be the wanted one.
+            // A record that is too large to read is listed anyway, because it might match.
             if record.is_none_or(|record| wanted.matches(&record, &texts)) {
                 has_dropped |= rows.len() == kept && rows.pop_front().is_some();
                 let content = record.map(|record| texts.previews(&record));
@@ -112,7 +117,8 @@ impl<'a> Reader<'a> {
         } else if reached == window.end {
             self.unread.end = if has_dropped { rows[0].offset } else { window.start };
         } else {
-            // Newer records of the window were not reached, so the older ones must wait.
+            // The read stopped before the newest records of the window, which must come first. Discard the
+            // rows and retry with a smaller window.
             return self.window = ((window.end - window.start) / 8).max(1);
         }
         if bytes < MAX_WINDOW_BYTES / 8 && !has_dropped {
@@ -131,14 +137,14 @@ pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], wanted
     readers.iter_mut().for_each(|reader| reader.window = share);
     let mut rows = Vec::new();
     while rows.len() < ROWS {
-        // The next record is only known when each partition has shown its first record.
+        // The merge can only pick the next record once every partition has a buffered one.
         while readers.iter().any(Reader::needs_read) && clock.ticks() < end {
             let waiting = readers.iter_mut().filter(|reader| reader.needs_read()).take(AT_ONCE);
             stream::iter(waiting).for_each_concurrent(None, |reader| reader.read(wanted, kept)).await;
         }
         let order = |reader: &&mut Reader<'_>| {
             reader.next().map(|row| match row.timestamp {
-                // A record without a time must not hold back the rest of its partition.
+                // A record without a timestamp must not hold back the rest of its partition.
                 ..0 => i64::MAX,
                 time if reader.is_backward => time,
                 time => -time,
@@ -161,7 +167,7 @@ async fn search_turn(request: &Request) -> Result<tokio::sync::SemaphorePermit<'
     turn.ok_or_else(|| PageError::busy("Too many searches are running. Try again in a moment."))
 }
 
-/// Runs one step of a search. The partitions take turns, so the step changes their order.
+/// Runs one step of a search. The partitions are read round-robin, so this rotates `readers`.
 pub(crate) async fn search(
     request: &Request,
     readers: &mut [Reader<'_>],
@@ -176,7 +182,7 @@ pub(crate) async fn search(
         let Some(turn) = readers.iter().position(Reader::needs_read) else { break };
         let reader = &mut readers[turn];
         let before = reader.unread.clone();
-        // The next step would begin with a large window again, so a turn lasts until it has made progress.
+        // Keep reading until there is progress, because the next step would start with a large window again.
         while reader.unread == before && reader.fault.is_none() {
             reader.read(wanted, ROWS).await;
         }

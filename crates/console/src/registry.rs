@@ -1,4 +1,4 @@
-//! Asks a schema registry through its REST API: this node's own, or an outside one (ADR 0078).
+//! A client for the REST API of a schema registry, either this node's own or an external one (ADR 0078).
 
 mod api;
 mod cache;
@@ -26,13 +26,14 @@ use crate::{
     request::{PageError, Request, Result},
 };
 
-/// Longest time for one GET. Afterwards, the page asks no further.
+/// Timeout for one GET. Once it has expired, the page sends no further GETs.
 const GET_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same limit for all GETs of a page.
+/// Time limit for all GETs of a page together.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(6);
-/// Longest time for a check or a registration. Ottla's registry gives up earlier, and tells the reason.
+/// Timeout for a compatibility check or a registration. Ottla's registry times out earlier and reports the
+/// reason.
 const POST_TIMEOUT: Duration = Duration::from_secs(12);
-/// Maximum number of characters of a registry's message. The rest is cut.
+/// Maximum number of characters of a registry's message. Longer ones are truncated.
 pub(crate) const MAX_MESSAGE: usize = 4000;
 
 /// The advice for a console without a registry.
@@ -49,7 +50,7 @@ enum Transport<'a> {
     Outside(Box<Outside>),
 }
 
-/// The registry, as the user of one page may see it.
+/// A registry client for one page, limited to what that page's user may see.
 pub(crate) struct Registry<'a> {
     request: &'a Request,
     transport: Transport<'a>,
@@ -58,7 +59,8 @@ pub(crate) struct Registry<'a> {
 }
 
 impl<'a> Registry<'a> {
-    /// Returns `None` if the console has no registry. An outside one comes first.
+    /// Returns `None` if the console has no registry. An external registry takes precedence over the node's
+    /// own.
     pub(crate) fn of(request: &'a Request) -> Option<Self> {
         let parts = &request.shared.parts;
         let transport = match &request.shared.config().console.outside_registry {
@@ -78,7 +80,7 @@ impl<'a> Registry<'a> {
         Self::of(request).ok_or_else(|| PageError::missing(NO_REGISTRY))
     }
 
-    /// Returns the start of the registry's URLs, for a command.
+    /// Returns the registry's base URL, for use in a shell command.
     pub(crate) fn url(&self) -> String {
         if let Transport::Outside(outside) = &self.transport {
             return outside.url();
@@ -88,7 +90,7 @@ impl<'a> Registry<'a> {
         format!("{}://{address}", if *has_tls { "https" } else { "http" })
     }
 
-    /// True if the registry answers, but the page's time may not suffice for a further lookup.
+    /// True if the registry is responding, but the page may not have enough time left for another lookup.
     pub(crate) fn is_short_of_time(&self) -> bool {
         !self.time_left.get().is_zero() && self.time_left.get() < GET_TIMEOUT
     }
@@ -97,7 +99,7 @@ impl<'a> Registry<'a> {
         self.request.shared.memory.schema_limit()
     }
 
-    /// Sends a GET, or a POST with `body`. Returns the body of a success.
+    /// Sends a GET, or a POST if there is a `body`. Returns the body of a successful response.
     async fn ask(&self, path: &str, body: Option<String>) -> Result<Vec<u8>> {
         let is_get = body.is_none();
         let patience = if is_get { GET_TIMEOUT.min(self.time_left.get()) } else { POST_TIMEOUT };
@@ -115,7 +117,7 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Returns the error for a response that is no success.
+    /// Converts an unsuccessful response to an error.
     fn refusal(&self, status: u16, body: &[u8]) -> PageError {
         #[derive(Deserialize)]
         struct Refusal {
@@ -127,7 +129,7 @@ impl<'a> Registry<'a> {
                  ottla.console.schema.registry.url."
             ));
         };
-        // The error of a proxy may repeat the request's headers.
+        // Hide the credentials, because a proxy's error message may echo the request's headers.
         if let Transport::Outside(outside) = &self.transport
             && let Some(login) = outside.encoded_login()
         {
@@ -157,7 +159,7 @@ impl<'a> Registry<'a> {
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    // The library's error would quote the body.
+    // The error of `serde_json` is discarded, because it would quote the body.
     serde_json::from_slice(body).map_err(|_| malformed())
 }
 
@@ -176,6 +178,6 @@ fn too_slow() -> PageError {
 
 fn too_large(limit: usize) -> PageError {
     let limit = crate::html::size(limit as u64);
-    let text = format!("The schema registry has sent more than the console takes: {limit}. Use a client.");
+    let text = format!("The schema registry's reply exceeds the console's limit of {limit}. Use a client.");
     PageError { status: StatusCode::PAYLOAD_TOO_LARGE, text }
 }

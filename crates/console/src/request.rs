@@ -17,27 +17,27 @@ use tokio::sync::watch;
 
 use crate::{ConsoleState, html, memory::Intake};
 
-/// Longest time for a question to the cluster. A node that needs longer counts as down.
+/// Timeout for a read-only request to the cluster. A node that takes longer counts as down.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same limit for a fetch, which may wait for the memory of other pages.
+/// Timeout for a fetch, which may have to wait until other pages release memory.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of parameters of a request. Further ones are ignored.
 const MAX_PARAMETERS: usize = 64;
 
 pub(crate) type Result<T, E = PageError> = std::result::Result<T, E>;
 
-/// A request that has passed the guard.
+/// An HTTP request that has passed the cross-site checks in `guard`.
 #[derive(Clone)]
 pub(crate) struct Request {
     pub shared: Arc<ConsoleState>,
     /// `None` before the login.
     pub user: Option<Principal>,
-    /// The id in the cookie, or an empty text.
+    /// The session id from the cookie, or an empty string.
     pub session: String,
     pub remote: Remote,
     /// The new session, if this request is an attempt to log in.
     pub login: Option<Result<String>>,
-    /// The secret that each form of this user must have.
+    /// The CSRF token that each form of this user must contain.
     pub token: String,
     pub is_post: bool,
     pub path: String,
@@ -46,7 +46,7 @@ pub(crate) struct Request {
     intake: Arc<Intake>,
     client: OnceLock<Arc<Client>>,
     fetcher: OnceLock<Arc<Client>>,
-    /// This request, for work on another thread.
+    /// A reference to this request, for passing it to another thread.
     pub this: Weak<Self>,
     /// Has a receiver while the browser waits for the page.
     connection: watch::Sender<()>,
@@ -59,7 +59,7 @@ pub(crate) enum Reply {
         title: String,
         body: Markup,
     },
-    /// A piece of HTML for the script.
+    /// An HTML fragment for the browser script.
     Part(Markup),
     /// A download.
     File {
@@ -83,7 +83,7 @@ impl Reply {
     }
 }
 
-/// The reason why a page or a change has failed. The text has the remedy.
+/// The reason why a page or a change has failed. The text also tells the user what to do.
 #[derive(Clone, Debug)]
 pub(crate) struct PageError {
     pub status: StatusCode,
@@ -163,7 +163,7 @@ impl Request {
         }
     }
 
-    /// Returns a copy for one attempt of its page.
+    /// Returns a copy of the request for one attempt to render its page.
     pub(crate) fn begin(&self, connection: watch::Sender<()>, intake: Arc<Intake>) -> Arc<Self> {
         Arc::new_cyclic(|this| Self { this: this.clone(), connection, intake, ..self.clone() })
     }
@@ -178,7 +178,7 @@ impl Request {
         self.connection.closed().await;
     }
 
-    /// True for a form that is no preview.
+    /// True for a submitted form, unless it only requests a preview.
     pub(crate) fn is_change(&self) -> bool {
         self.is_post && self.given("preview").is_none()
     }
@@ -203,7 +203,7 @@ impl Request {
         Some(self.text(name)).filter(|text| !text.is_empty()).unwrap_or(default)
     }
 
-    /// Returns a number, unless the value is empty.
+    /// Parses a numeric parameter. Returns `None` if it is missing or empty.
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
             text.parse().map_err(|_| PageError::invalid(format!("Enter a valid number for {name}.")))
@@ -211,7 +211,7 @@ impl Request {
         Some(self.text(name).trim()).filter(|text| !text.is_empty()).map(parse).transpose()
     }
 
-    /// Returns a number that must be there.
+    /// Parses a required numeric parameter.
     pub(crate) fn required<T: FromStr>(&self, name: &str) -> Result<T> {
         self.number(name)?.ok_or_else(|| PageError::invalid(format!("Enter a number for {name}.")))
     }
@@ -221,7 +221,7 @@ impl Request {
         self.with(&[])
     }
 
-    /// Returns the URL of this page with some other parameters.
+    /// Returns the URL of this page with the parameters in `changed` added or replaced.
     pub(crate) fn with(&self, changed: &[(&str, &str)]) -> String {
         let kept = self.query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let kept = kept.filter(|(name, _)| *name != "done" && changed.iter().all(|(other, _)| other != name));
@@ -253,8 +253,8 @@ impl Request {
         Client::new(self.options_of_user(timeout))
     }
 
-    /// Returns the client for fetches, whose responses count in the budget. A page must drop a response
-    /// before it waits for the next one.
+    /// Returns the client for fetches, whose responses are charged to the memory budget. A page must drop a
+    /// response before it waits for the next one.
     pub(crate) fn fetcher(&self) -> &Client {
         self.fetcher.get_or_init(|| {
             let mut options = self.options_of_user(FETCH_TIMEOUT);
@@ -270,7 +270,8 @@ impl Request {
         self.options(timeout, Some(OttlaActAsRequest { principal, address, ..Default::default() }))
     }
 
-    /// Returns a client with the node's own permissions. Its answers may only make the console refuse.
+    /// Returns a client with the node's own permissions. Its responses may only be used to reject an action
+    /// of the user.
     pub(crate) fn client_of_node(&self) -> Client {
         self.counted(self.options(QUESTION_TIMEOUT, None))
     }
@@ -281,14 +282,16 @@ impl Request {
         let image = parts.image.get();
         let mut brokers: Vec<_> = image.brokers.values().collect();
         brokers.shared_sort_by_key(|broker| (broker.id != own_id, broker.fenced));
-        // A controller's file may name another protocol, and send a password without TLS.
+        // Only use listeners with the security protocol that this node expects. A controller's configuration
+        // may name a different one, and could otherwise send a password without TLS.
         let own = self.shared.config().listeners.protocol(&parts.listener);
         let own =
             own.or_else(|| ottla_config::SecurityProtocol::parse(&parts.listener)).map_or(0, |it| it.id());
         let listener =
             |id| image.broker(id)?.listener(&parts.listener).filter(|at| at.security_protocol == own);
         let address = |id| listener(id).map(|at| (at.host.clone(), at.port));
-        // This node's own key comes first, because it lasts as long as any job of this console.
+        // This node's own signing key comes first, because it stays valid as long as any job of this console
+        // runs.
         let others = brokers.iter().map(|broker| broker.id).filter(|id| *id != own_id);
         let signers: Vec<_> = [own_id].into_iter().chain(others).collect();
         let peers = PeerOptions {

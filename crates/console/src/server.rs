@@ -1,4 +1,5 @@
-//! The table of pages, and the way of a request to its page.
+//! The table of pages, and the steps that take an HTTP request to its page: cross-site and CSRF checks,
+//! session lookup, form parsing, and rendering.
 
 mod turns;
 
@@ -29,16 +30,17 @@ use crate::{
 pub(crate) const MAX_PAGES: usize = 8;
 /// Maximum size of a form in bytes. A larger form is refused.
 const MAX_FORM: usize = 64 << 10;
-/// The same limit for a form with a record or a schema. A small budget lowers it.
+/// The same limit for a form with a record or a schema. It is lower if the memory budget is small.
 const MAX_RECORD_FORM: usize = 4 << 20;
 /// The pages with such forms.
 const LARGE_FORMS: [&str; 3] = ["/topics/write", "/schemas/try", "/schemas/register"];
-/// Bytes for the rows and the HTML of a page with records. The limits of those pages keep them below it.
+/// Bytes reserved for the rows and the HTML of a page with records. The limits of those pages keep them below
+/// it.
 const PAGE_BYTES: usize = 3 << 20;
 
-/// Lifetime of the cookie with a mark in seconds.
+/// Lifetime in seconds of the cookie that identifies a browser that has logged in before.
 const MARK_SECONDS: u32 = 30 * 86_400;
-/// Longest time for the transfer of a form.
+/// Timeout for receiving a form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Page = for<'a> fn(&'a Request) -> LocalBoxFuture<'a, Result<Reply>>;
@@ -169,16 +171,17 @@ async fn admit(
     let is_large = is_post && user.is_some() && LARGE_FORMS.contains(&path);
     let limit = if is_large { MAX_RECORD_FORM.min(shared.memory.record_limit) } else { MAX_FORM };
     let length = body.size_hint().upper().map_or(limit, |length| limit.min(length as usize));
-    // The form comes in pieces, and is joined. Each byte that is no UTF-8 then becomes three.
+    // The form arrives in chunks that are then concatenated, and each byte of invalid UTF-8 becomes a
+    // three-byte replacement character.
     let upload = if is_large { Some(turns::reserve(shared, PAGE_BYTES + 5 * length).await?) } else { None };
     let form = to_bytes(if is_post { body } else { Body::empty() }, limit);
     let form = timeout(FORM_TIMEOUT, form)
         .await
-        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The form came too slowly. Try again."))?;
+        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The upload of the form timed out. Try again."))?;
     let form = form.map_err(|_| (StatusCode::PAYLOAD_TOO_LARGE, "The form is too large. Use a client."))?;
     let request =
         Request::new(shared.clone(), (path, query, &form), (user, session, remote.clone()), token, is_post);
-    // After the end of a login, each form only leads to the login page.
+    // Once a session has ended, a form only redirects to the login page, so its token need not be checked.
     let has_effect = is_post && (request.user.is_some() || request.path == "/login");
     if has_effect && !is_same(request.text("token"), &request.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
@@ -192,7 +195,7 @@ async fn admit(
     Ok((request, upload))
 }
 
-/// Returns a path as the table of pages has it.
+/// Strips the configured prefix, which gives the path as it appears in the table of pages.
 fn without_prefix<'a>(path: &'a str, prefix: &str) -> Result<&'a str, (StatusCode, &'static str)> {
     let why = "This path is not below ottla.console.path.prefix. A proxy must pass on the whole path.";
     path.strip_prefix(prefix).filter(|rest| rest.starts_with('/')).ok_or((StatusCode::NOT_FOUND, why))
@@ -206,7 +209,7 @@ fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 async fn render(page: Page, request: &Request) -> Response {
     let prefix = &request.shared.prefix;
-    // The credential may have changed while the form was on its way.
+    // Look up the user again, because the credential may have changed while the form was being received.
     let user = request.shared.user(&request.session, &request.remote);
     let reply = match user.filter(|user| request.user.as_ref() == Some(user)) {
         None if request.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &request.here())]))),
@@ -227,7 +230,8 @@ async fn render(page: Page, request: &Request) -> Response {
             let to = format!("{prefix}{to}");
             let mut response = (StatusCode::SEE_OTHER, [(header::LOCATION, to)]).into_response();
             let secure = if request.shared.parts.tls.is_some() { "; Secure" } else { "" };
-            // With `Lax`, a link from another page finds the session. A form from there does not.
+            // With `SameSite=Lax`, the browser sends the cookie for a link from another site, but not for a
+            // form posted from there.
             let rules = format!("Path={prefix}/; HttpOnly; SameSite=Lax{secure}");
             let session = session.map(|id| format!("{}={id}; {rules}", request.shared.cookie));
             let mark = matches!(request.login, Some(Ok(_))).then(|| {
@@ -246,12 +250,12 @@ fn content(request: &Request, kind: &'static str, bytes: Vec<u8>) -> Response {
     ([(header::CONTENT_TYPE, kind)], length, request.shared.memory.body(bytes)).into_response()
 }
 
-/// Adds the likely cause, if a node without the broker role reaches no broker.
+/// Adds the likely cause to the error if a node without the broker role cannot reach any broker.
 fn with_hint(mut fault: PageError, request: &Request) -> PageError {
     if fault.status == StatusCode::SERVICE_UNAVAILABLE && !request.shared.config().is_broker {
         fault.text += &format!(
-            " If the brokers run, check this controller's access to their listener {}. Its file needs their \
-             inter.broker.listener.name, with the settings of TLS and SASL. Or use a broker's console.",
+            " If the brokers run, check this controller's access to their listener {}. Its config needs \
+             their inter.broker.listener.name, with the TLS and SASL settings. Or use a broker's console.",
             request.shared.parts.listener
         );
     }

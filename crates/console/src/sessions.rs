@@ -1,4 +1,4 @@
-//! Remembers the logins of browsers.
+//! The login sessions of browsers.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl Sessions {
     }
 }
 
-/// Compares secrets. The time does not show where they differ.
+/// Compares secrets in constant time, so that timing does not reveal where they differ.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     subtle::ConstantTimeEq::ct_eq(one.as_bytes(), other.as_bytes()).into()
 }

@@ -1,10 +1,11 @@
-//! Reads and shows the values of settings with units, such as `7d` and `10 GiB`.
+//! Parses and formats the values of settings with units, such as `7d` and `10 GiB`.
 
 use ottla_config::Unit;
 
 use crate::request::{PageError, Result};
 
-/// Returns a value as Kafka writes it: a number in the key's own unit. Other values stay as they are.
+/// Converts a value with a unit to the plain number that Kafka expects for the setting. Other values are
+/// returned unchanged.
 pub(crate) fn plain(key: &str, text: &str) -> Result<String> {
     match Unit::of(key) {
         Some(unit) if text.parse::<f64>().is_err() => {
@@ -16,7 +17,8 @@ pub(crate) fn plain(key: &str, text: &str) -> Result<String> {
     }
 }
 
-/// Returns a plain value with its unit. Returns `None` if it has no unit, or is a code such as -2.
+/// Formats a plain value with its unit. Returns `None` if the setting has no unit, or for a special value
+/// such as -2.
 pub(crate) fn with_unit(key: &str, value: &str) -> Option<String> {
     let unit = Unit::of(key)?;
     match value.parse().ok()? {

@@ -1,6 +1,6 @@
-//! Writes the first inputs for the fuzzers to `corpus`: a body of every request and response in every
-//! version, headers, batches of every codec, logins, handshakes, chains, key stores, settings, remote
-//! objects, schemas and mirrors.
+//! Writes the seed inputs of the fuzzers to `corpus`: a body of every request and response in every version,
+//! headers, batches of every codec, SASL exchanges, TLS handshakes, certificate chains, key stores, settings,
+//! remote objects, schemas and mirror inputs.
 
 use std::{fs, path::Path};
 
@@ -98,7 +98,7 @@ fn main() -> std::io::Result<()> {
         put("sasl", &format!("login-{mechanism}"), &login)?;
         put("sasl", &format!("again-{mechanism}"), &[&login[..], &[2, 50], &login].concat())?;
     }
-    // Our client's nonce has letters of the random bytes, here 7.
+    // Our client derives its nonce from the random bytes, which are all 7 in the fuzz target.
     let nonce = "7".repeat(25);
     let server = format!("r={nonce}8,s=c2FsdA==,i=4096v={}=", "A".repeat(43));
     put("sasl", "server", &[&[0xff], server.as_bytes()].concat())?;
@@ -109,7 +109,7 @@ fn main() -> std::io::Result<()> {
         put("sasl", &format!("oauth-{algorithm}"), &[&[0xfe], parts.as_bytes()].concat())?;
     }
     put("sasl", "plain", b"\x01\x01\0\x05\x0b\0ann\0secret")?;
-    // The start of a ClientHello, and two changes of a conversation.
+    // The start of a ClientHello, and a conversation that is corrupted in two places.
     put("tls", "hello", &[1, 22, 3, 1, 0, 50, 1, 0, 0, 46, 3, 3])?;
     put("tls", "changes", &[4, 0, 9, 1, 2, 0, 0x80])?;
     let certificates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../security/tls/tests/certificates");
@@ -121,7 +121,7 @@ fn main() -> std::io::Result<()> {
     for name in ["der.crl", "version1.crl", "partial.crl"] {
         put("stores", name, &[&[128], &fs::read(certificates.join("cases").join(name))?[..]].concat())?;
     }
-    // Each prepared chain without a change, and with one.
+    // Each prepared chain, once unchanged and once with one mutation.
     let chains = fs::read_to_string(certificates.join("cases/chains.pem"))?;
     for (case, _) in (0..=u8::MAX).zip(chains.lines().filter(|line| line.starts_with("case "))) {
         put("chain", &format!("case-{case}"), &[case])?;

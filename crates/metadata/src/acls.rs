@@ -6,16 +6,16 @@ use ottla_codec::{
     persisted::metadata::AccessControlEntryRecord,
 };
 
-/// Code that stands for any value.
+/// The wire code that matches any value.
 const ANY: i8 = 1;
-/// Code of the pattern type for every pattern that matches a name.
+/// The pattern type that selects every pattern (literal, wildcard or prefixed) that applies to a name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
-/// Name of a resource that stands for all.
+/// The resource name that matches all resources.
 const WILDCARD: &str = "*";
 
-/// A filter for ACLs. `None` accepts every text.
+/// A filter for ACLs. A field that is `None` matches any string.
 #[derive(Clone, Copy, Debug)]
 pub struct AclFilter<'a> {
     resource_type: i8,
@@ -27,7 +27,7 @@ pub struct AclFilter<'a> {
     permission_type: i8,
 }
 
-/// Reads the filter from a message. Both messages have the same fields.
+/// Implements the conversion from DescribeAcls and DeleteAcls filters, which have the same fields.
 macro_rules! filter_from {
     ($($message:ty),*) => {$(
         impl<'a> From<&'a $message> for AclFilter<'a> {
@@ -52,7 +52,8 @@ macro_rules! filter_from {
 filter_from!(DescribeAclsRequest, DeleteAclsFilter);
 
 impl<'a> AclFilter<'a> {
-    /// Returns the resource name, principal and host of all accepted ACLs. Each is `None` if it may differ.
+    /// Returns the resource name, principal and host that every matching ACL must have. An element is `None`
+    /// if the filter can match more than one value.
     pub fn exact_texts(&self) -> [Option<&'a str>; 3] {
         let name = if self.pattern_type == MATCH { None } else { self.resource_name };
         [name, self.principal, self.host]
@@ -63,17 +64,17 @@ impl<'a> AclFilter<'a> {
         !(ANY..=7).contains(&self.resource_type) || !(ANY..=PREFIXED).contains(&self.pattern_type)
     }
 
-    /// True if the operation or the permission type is not known.
+    /// True if the operation or the permission type is unknown.
     pub fn has_unknown_entry(&self) -> bool {
         !(ANY..=15).contains(&self.operation) || !(ANY..=3).contains(&self.permission_type)
     }
 
-    /// True if a code is 0. Kafka closes the connection of a client that sends such a filter.
+    /// True if any of the codes is 0. Kafka closes the connection of a client that sends such a filter.
     pub fn is_malformed(&self) -> bool {
         [self.resource_type, self.pattern_type, self.operation, self.permission_type].contains(&0)
     }
 
-    /// True if the filter accepts the ACL.
+    /// True if the ACL matches the filter.
     pub fn accepts(&self, acl: &AccessControlEntryRecord) -> bool {
         let code = |wanted: i8, found: i8| wanted == ANY || wanted == found;
         let text = |wanted: Option<&str>, found: &str| wanted.is_none_or(|wanted| wanted == found);

@@ -10,10 +10,10 @@ use crate::{
     LeaderRecoveryState, Partition, ResourceType, Topic,
 };
 
-/// Value of `leader` in a change record that keeps the leader.
+/// The `leader` of a `PartitionChangeRecord` that does not change the leader.
 const NO_LEADER_CHANGE: i32 = -2;
-/// Maximum partition index, so that a damaged record cannot allocate unlimited memory. Larger indexes are
-/// ignored.
+/// Upper bound for partition indexes, so that a corrupt record cannot cause an unbounded allocation. Records
+/// with larger indexes are ignored.
 const MAX_PARTITIONS: usize = 10_000_000;
 
 fn text(s: &StrBytes) -> Arc<str> {
@@ -37,7 +37,7 @@ impl Image {
         }
     }
 
-    /// Applies a record, or holds it back until the open metadata transaction ends (KIP-868).
+    /// Applies a record, or buffers it until the open metadata transaction ends (KIP-868).
     fn apply_or_hold(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::BeginTransaction(begin) => {
@@ -57,7 +57,7 @@ impl Image {
         }
     }
 
-    /// Applies a record that is not held back.
+    /// Applies a record immediately.
     fn apply_record(&mut self, record: &MetadataRecord) {
         debug_assert!(self.open_transaction.is_none(), "nothing takes effect inside a transaction");
         match record {
@@ -124,7 +124,7 @@ impl Image {
         let partition = Arc::new(partition(record));
         self.topics.update(TopicId(record.topic_id), |topic| {
             if at >= topic.partitions.len() {
-                // A snapshot may list partitions in any order, so lower indexes can still follow.
+                // A snapshot may list partitions in any order, so lower indexes get placeholders for now.
                 topic.partitions.resize(at + 1, Arc::new(absent()));
             }
             topic.partitions[at] = partition;
@@ -217,7 +217,7 @@ impl Partition {
     }
 }
 
-/// Returns a placeholder for a partition whose record is still to come.
+/// Returns a placeholder for a partition whose record has not been applied yet.
 fn absent() -> Partition {
     let leader = NO_LEADER;
     let leader_epoch = 0;

@@ -14,7 +14,7 @@ pub struct Endpoint {
     pub host: Arc<str>,
     /// Advertised port.
     pub port: u16,
-    /// Kafka's number of the security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Kafka's id for the security protocol: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
 }
 
@@ -36,7 +36,8 @@ pub struct BrokerRegistration {
     pub id: NodeId,
     /// Broker epoch: the offset of its registration record.
     pub epoch: i64,
-    /// Random id of the process; new with every start. It is a key, so never print it (ADR 0065).
+    /// Random id of the process, regenerated at every startup. It serves as a signing key, so never print it
+    /// (ADR 0065).
     pub incarnation_id: Uuid,
     /// Listeners.
     pub listeners: Vec<Endpoint>,
@@ -49,16 +50,16 @@ pub struct BrokerRegistration {
     pub fenced: bool,
     /// True during a controlled shutdown, while other brokers take over its leaderships.
     pub in_controlled_shutdown: bool,
-    /// Directory ids of its online log dirs.
+    /// Directory ids of the broker's online log directories.
     pub log_dirs: Vec<Uuid>,
-    /// Directory ids of log dirs that accept no new replicas (KIP-1066); `None` until the broker reports
-    /// them.
+    /// Directory ids of the log directories that accept no new replicas (KIP-1066). `None` until the broker
+    /// reports them.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
 }
 
 impl BrokerRegistration {
-    /// A supported feature of the brokers that keep a mirror's copies read-only. It never gets a level,
-    /// because Kafka could not replay that. Clients do not see it.
+    /// The feature by which a broker advertises that it keeps mirror topics read-only. It is never finalized,
+    /// because Kafka could not replay the resulting record, and it is hidden from clients.
     pub const MIRRORS: &str = "ottla.mirror.version";
 
     /// True if the broker supports [`MIRRORS`](Self::MIRRORS).
@@ -71,13 +72,13 @@ impl BrokerRegistration {
         self.listeners.iter().find(|listener| &*listener.name == name)
     }
 
-    /// True if the broker's last process was Ottla's. Its incarnation ids are UUIDs of version 8, and those
-    /// of Kafka have version 4.
+    /// True if the broker's most recent registration was made by Ottla rather than Kafka. Ottla's incarnation
+    /// ids are version 8 UUIDs, whereas Kafka's are version 4.
     pub fn runs_ottla(&self) -> bool {
         self.incarnation_id.get_version() == Some(uuid::Version::Custom)
     }
 
-    /// True if the broker may lead partitions and join in-sync sets: it is neither fenced nor shutting down.
+    /// True if the broker may lead partitions and join the ISR: it is neither fenced nor shutting down.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -88,8 +89,8 @@ impl BrokerRegistration {
 pub struct ControllerRegistration {
     /// Node id.
     pub id: NodeId,
-    /// Random id of the process; new with every start. Nil after the clean stop of an Ottla controller.
-    /// It is a key, so never print it (ADR 0065).
+    /// Random id of the process, regenerated at every startup, and nil after the clean shutdown of an Ottla
+    /// controller. It serves as a signing key, so never print it (ADR 0065).
     pub incarnation_id: Uuid,
     /// Left over from the migration from ZooKeeper. Kept because the record has the field.
     pub zk_migration_ready: bool,

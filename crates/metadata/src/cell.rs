@@ -1,5 +1,5 @@
-//! Access to the newest image. Reading takes no lock, and waiting for changes needs no particular async
-//! runtime.
+//! Shares the latest metadata image between threads. Reads are lock-free, and waiting for a change works with
+//! any async runtime.
 
 use std::{
     future::poll_fn,
@@ -34,12 +34,14 @@ impl ImageCell {
         Self { image: ArcSwap::new(image), version: AtomicU64::new(1), waiting: Mutex::new(Vec::new()) }
     }
 
-    /// Returns the newest image for longer use, for example across an `.await`.
+    /// Returns the newest image as an owned `Arc`, which may be held for long, for example across an
+    /// `.await`.
     pub fn get(&self) -> Arc<Image> {
         self.image.load_full()
     }
 
-    /// Borrows the newest image. Cheaper than [`get`](Self::get), but only for short use.
+    /// Borrows the newest image. This is cheaper than [`get`](Self::get), but the guard should be held only
+    /// briefly.
     pub fn load(&self) -> Guard<Arc<Image>> {
         self.image.load()
     }
@@ -103,7 +105,7 @@ impl ImageWatch {
     /// Waits until `enough` accepts the newest image, and returns that image. Checks the current image first.
     pub async fn until(&mut self, mut enough: impl FnMut(&Image) -> bool) -> Arc<Image> {
         loop {
-            // Mark the version as seen before reading the image. An image published in between is then not
+            // Mark the version as seen before reading the image, so that an image published in between is not
             // missed.
             self.seen = self.cell.version.load(Ordering::Acquire);
             let image = self.cell.get();

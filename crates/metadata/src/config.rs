@@ -1,4 +1,4 @@
-//! Values of the dynamic configuration. Defaults and types are in `ottla-config`.
+//! The dynamic configs stored in the cluster metadata. Their defaults and types are in `ottla-config`.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use ottla_records::Batch;
 /// Type of a [`ConfigRecord`](ottla_codec::persisted::metadata::ConfigRecord) in the metadata log.
 const CONFIG_RECORD: u8 = 4;
 
-/// Type of a configured resource, by Kafka's number.
+/// The type of a config resource, identified by Kafka's numeric id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourceType(pub i8);
 
@@ -76,7 +76,7 @@ impl Configs {
         self.get(&ConfigResource::topic(name))
     }
 
-    /// Returns the value that a group has for `key`. The controller has checked its form.
+    /// Returns the parsed value of a group's config `key`. The controller validated it before storing it.
     pub fn group_value<T: std::str::FromStr>(&self, group: &Arc<str>, key: &str) -> Option<T> {
         let resource = ConfigResource { kind: ResourceType::GROUP, name: group.clone() };
         self.get(&resource).get(key)?.trim().parse().ok()
@@ -123,11 +123,11 @@ impl Configs {
         self.by_resource.remove(resource);
     }
 
-    /// Applies the values of brokers in a batch of the metadata log or of a snapshot. Does not decode other
-    /// records, because there can be many.
+    /// Applies only the broker configs in a batch of the metadata log or of a snapshot. Other record types
+    /// are skipped without being decoded, because there can be many of them.
     ///
     /// # Errors
-    /// A text with the reason, if the batch is damaged.
+    /// If the batch is corrupt.
     pub fn apply_brokers(&mut self, batch: &Batch) -> Result<(), String> {
         if batch.header.is_control() {
             return Ok(());

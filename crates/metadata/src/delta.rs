@@ -1,4 +1,4 @@
-//! Changed topics between two images. Found quickly, because images share unchanged topics.
+//! Finds the topics that differ between two images. This is fast because images share their unchanged topics.
 
 use std::sync::Arc;
 

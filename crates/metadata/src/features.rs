@@ -39,7 +39,7 @@ impl Features {
         self.levels.iter().map(|(name, level)| (&**name, *level))
     }
 
-    /// True if no feature is finalized. The cluster has then not been bootstrapped.
+    /// True if no feature is finalized, which means that the cluster has not been bootstrapped yet.
     pub fn is_empty(&self) -> bool {
         self.levels.is_empty()
     }

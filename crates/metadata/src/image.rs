@@ -40,11 +40,12 @@ pub struct Image {
     pub controllers: Arc<BTreeMap<NodeId, Arc<ControllerRegistration>>>,
     /// Topics and their partitions.
     pub topics: Topics,
-    /// Topics that were deleted lately.
+    /// Recently deleted topics.
     pub removed_topics: RemovedTopics,
     /// Dynamic configuration.
     pub configs: Arc<Configs>,
-    /// Offset after which no record has changed the configs.
+    /// An offset after which no record has changed the configs: that of the last change, or the end of the
+    /// snapshot if no change followed it.
     pub configs_offset: Offset,
     /// First producer id that is not allocated yet.
     pub next_producer_id: i64,
@@ -62,7 +63,8 @@ impl Image {
         Self::default()
     }
 
-    /// Sets the position after the records of a snapshot, which have no offsets. The log continues at `next`.
+    /// Sets the position after a snapshot has been applied, because snapshot records have no log offsets. The
+    /// log continues at `next`.
     pub fn end_snapshot(&mut self, next: Offset, epoch: LeaderEpoch) {
         self.position.offset = next - 1;
         self.position.epoch = epoch;
@@ -89,7 +91,8 @@ impl Image {
         self.topic_by_id(topic)?.partition(index)
     }
 
-    /// Returns the partition of an internal topic that has `key`, and its leader. `None` without a leader.
+    /// Returns the partition of an internal topic that `key` hashes to, and its leader. `None` if there is no
+    /// leader.
     pub fn coordinator_of(&self, topic: &str, key: &str) -> Option<(TopicPartitionId, NodeId)> {
         let topic = self.topic(topic)?;
         let partition = partition_for_key(key, topic.partition_count());

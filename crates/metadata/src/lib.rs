@@ -1,7 +1,7 @@
 //! Cluster metadata: an in-memory image built from Kafka's metadata records, and access to it.
 //!
-//! The controller decides records, the quorum commits them, and [`Image::apply`] updates the image. Brokers
-//! read the image through an [`ImageCell`] without a lock. This crate makes no decisions.
+//! The controller generates the records, the quorum commits them, and [`Image::apply`] updates the image.
+//! Brokers read the image through an [`ImageCell`] without a lock. This crate makes no decisions.
 
 mod acls;
 mod apply;

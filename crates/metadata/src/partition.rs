@@ -6,7 +6,7 @@ use uuid::Uuid;
 /// State after an unclean leader election (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeaderRecoveryState {
-    /// The leader was elected from the in-sync set, or has recovered.
+    /// The leader was elected from the ISR, or has recovered.
     #[default]
     Recovered = 0,
     /// The leader was elected uncleanly and is still recovering.
@@ -14,7 +14,7 @@ pub enum LeaderRecoveryState {
 }
 
 impl LeaderRecoveryState {
-    /// Returns the value in records and requests: 0 or 1.
+    /// Returns the wire value used in records and requests: 0 or 1.
     pub fn value(self) -> i8 {
         self as i8
     }
@@ -30,7 +30,7 @@ impl LeaderRecoveryState {
 pub struct Partition {
     /// Node ids of the replicas, preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Directory id of the log dir of each replica (KIP-858). Some ids have a special meaning, see
+    /// Id of each replica's log directory (KIP-858). Some ids have a special meaning, see
     /// [`directory`](crate::directory).
     pub directories: Vec<Uuid>,
     /// In-sync replicas, a subset of `replicas`.
@@ -41,8 +41,9 @@ pub struct Partition {
     pub adding_replicas: Vec<NodeId>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<NodeId>,
-    /// Replicas that have left the ISR or the ELR by a crash, while nothing could be committed (KIP-966). If
-    /// the partition has no leader, the last leader comes first. Kafka's controllers record only that one.
+    /// Replicas that were removed from the ISR or the ELR because they crashed, at a time when nothing could
+    /// be committed (KIP-966). If the partition has no leader, the last leader comes first. Kafka's
+    /// controllers record only the last leader here.
     pub last_known_elr: Vec<NodeId>,
     /// Node id of the leader, or [`NO_LEADER`].
     pub leader: NodeId,
@@ -70,14 +71,16 @@ impl Partition {
         self.adding_replicas.iter().copied().filter(|node| !self.is_eligible(*node))
     }
 
-    /// True if a cancelled reassignment still has its added replicas. They are then also being removed, and
-    /// come first. A reassignment lists the replicas that it removes last.
+    /// True if a reassignment was canceled but the replicas that it added have not been removed yet. In this
+    /// state, they are listed as both adding and removing, and come first in `replicas`. The order
+    /// distinguishes it from a running reassignment, which lists the replicas to be removed last.
     pub fn is_cancelled(&self) -> bool {
         self.removing_replicas.contains(&self.preferred_replica())
             && self.adding_replicas == self.removing_replicas
     }
 
-    /// True if a reassignment removes its replicas as soon as the leader has synced its log (docs/adr/0024).
+    /// True if a reassignment is only waiting for the leader to sync its log to disk before it removes
+    /// replicas (docs/adr/0024).
     pub fn awaits_sync(&self) -> bool {
         let is_ready = |node: &NodeId| self.is_in_sync(*node) || self.removing_replicas.contains(node);
         !self.removing_replicas.is_empty()
@@ -91,23 +94,25 @@ impl Partition {
         self.replicas.contains(&node)
     }
 
-    /// True if `node` is in the in-sync set.
+    /// True if `node` is in the ISR.
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         self.isr.contains(&node)
     }
 
-    /// True if `node` can win a clean election. It must then keep all committed records.
+    /// True if `node` can win a clean election, in which case it must retain all committed records.
     pub fn is_eligible(&self, node: NodeId) -> bool {
         self.is_in_sync(node) || self.elr.contains(&node)
     }
 
-    /// True if compaction may remove committed tombstones and markers. A replica that is not in sync would
-    /// never get them. A partition's only replica has them all, even while a restart keeps it out of the ISR.
+    /// True if compaction may remove committed tombstones and transaction markers. This requires all replicas
+    /// to be in sync, because a lagging replica would otherwise never receive them. A partition's only
+    /// replica always has them all, even while it is out of the ISR because of a restart.
     pub fn may_forget_deletions(&self) -> bool {
         self.replicas.len() == 1 || self.replicas.iter().all(|node| self.is_in_sync(*node))
     }
 
-    /// True if `node` may withdraw its replica from a hung disk, because another replica is in sync.
+    /// True if another replica is in sync, so that `node` may take its own out of the ISR when its disk
+    /// hangs.
     pub fn can_do_without(&self, node: NodeId) -> bool {
         self.isr.iter().any(|other| *other != node)
     }

@@ -9,22 +9,22 @@ use ottla_types::{LeaderEpoch, Millis};
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all elements are records")]
 pub enum Fact {
-    /// Leader epoch and time of the following records. This element stands for the batch header: it is not a
-    /// record and takes no offset.
+    /// The leader epoch and timestamp of the records that follow. This element represents the batch header,
+    /// so it is not a record and does not occupy an offset.
     Batch {
         /// Leader epoch of the batch.
         epoch: LeaderEpoch,
         /// Append time of the batch.
         timestamp: Millis,
     },
-    /// A control record of raft or of a snapshot. It takes an offset but has no cluster metadata.
+    /// A Raft or snapshot control record. It occupies an offset but contains no cluster metadata.
     Control,
     /// A metadata record, and the version in which it is encoded.
     Record(MetadataRecord, i16),
 }
 
 impl Fact {
-    /// Returns a record in the version that a level of `metadata.version` requires.
+    /// Wraps a record, choosing the record version that this level of `metadata.version` requires.
     pub fn at_level(record: impl Into<MetadataRecord>, level: i16) -> Self {
         let record = record.into();
         let version = record.version_at(level);
@@ -45,15 +45,15 @@ impl Fact {
     }
 }
 
-/// Maximum size of an encoded batch in bytes. More records are an error. The length field of a batch could
-/// hold twice as much.
+/// Maximum size of an encoded batch in bytes, beyond which encoding fails. It is half of what the batch's
+/// length field could represent.
 const MAX_ENCODED_BYTES: usize = 1 << 30;
 
 /// Encodes records as one batch with base offset 0. Every record gets the timestamp `at`.
 ///
 /// # Errors
-/// A text with the reason: a record has a string of over 32,767 bytes, or a field that its version lacks. Or
-/// the records exceed 1 GiB.
+/// If a record has a string of over 32,767 bytes or a field that its version lacks, or if the records exceed
+/// 1 GiB.
 pub fn encode(facts: &[Fact], at: Millis) -> Result<Bytes, String> {
     let mut batch = BatchBuilder::with_capacity(0, facts.len() * 64);
     for fact in facts {
@@ -72,7 +72,7 @@ pub fn encode(facts: &[Fact], at: Millis) -> Result<Bytes, String> {
 /// record.
 ///
 /// # Errors
-/// A text with the reason: the batch is damaged, or it has a record of a newer Kafka version.
+/// If the batch is corrupt, or contains a record from a newer Kafka version.
 pub fn decode(batch: &Batch, epoch: LeaderEpoch) -> Result<Vec<Fact>, String> {
     read(batch, epoch, &mut |error| Err(error.to_string()))
 }
@@ -82,7 +82,7 @@ pub fn decode(batch: &Batch, epoch: LeaderEpoch) -> Result<Vec<Fact>, String> {
 /// controller.
 ///
 /// # Errors
-/// A text with the reason, if the batch is damaged.
+/// If the batch is corrupt.
 pub fn decode_known(
     batch: &Batch,
     epoch: LeaderEpoch,
@@ -105,7 +105,7 @@ fn read(
 ) -> Result<Vec<Fact>, String> {
     let header = &batch.header;
     let count = usize::try_from(header.records_count).unwrap_or(0);
-    // A record has at least 7 bytes. This limits the memory that a false count can reserve.
+    // A record takes at least 7 bytes, which bounds the allocation if the record count is wrong.
     let mut facts = Vec::with_capacity(1 + count.min(batch.payload().len() / 7 + 1));
     facts.push(Fact::batch(epoch, Millis(header.max_timestamp)));
     let control = header.is_control();
@@ -127,8 +127,8 @@ fn read(
     Ok(facts)
 }
 
-/// Returns the version of an encoded record: the third varint of its frame. Versions are below 128, so it has
-/// one byte.
+/// Returns the version of an encoded record, which is the third varint of its frame. Versions are below 128,
+/// so the varint is a single byte.
 fn version_of(frame: &[u8]) -> i16 {
     frame.get(2).copied().map_or(0, i16::from)
 }

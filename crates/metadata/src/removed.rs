@@ -1,5 +1,8 @@
-//! The topics that were deleted lately. Only this evidence lets brokers delete a topic's objects in the
-//! bucket: an image may also lack a topic because the image is outdated (docs/adr/0040).
+//! Remembers recently deleted topics.
+//!
+//! A topic that is missing from an image has not necessarily been deleted, because the image may be outdated.
+//! Brokers therefore delete a topic's objects from remote storage only if its deletion is recorded here
+//! (docs/adr/0040).
 
 use bytes::{Buf, BufMut};
 use ottla_codec::persisted::metadata::NoOpRecord;
@@ -11,7 +14,7 @@ use crate::shards::Shards;
 /// Number of deletions that are always remembered. At twice this number, the older half is forgotten.
 const KEPT: usize = 10_000;
 
-/// Tag of the field of a snapshot's `NoOpRecord` that has the deletions. Kafka ignores that record.
+/// The tagged field in which a snapshot's `NoOpRecord` stores the deletions. Kafka ignores that record.
 const TAG: i32 = 10_000;
 
 /// The topics whose `RemoveTopicRecord` was applied. A clone shares all data with the original.
@@ -30,19 +33,20 @@ struct Removal {
 }
 
 impl RemovedTopics {
-    /// Returns the greatest leader or partition epoch that a deleted topic had. `None` without evidence of a
-    /// deletion.
+    /// Returns the highest leader or partition epoch that a deleted topic had, or `None` if no deletion is
+    /// recorded for it.
     pub fn get(&self, id: TopicId) -> Option<LeaderEpoch> {
         self.by_id.get(&id).map(|removal| removal.epoch)
     }
 
-    /// Returns a number that changes with each deletion. Nodes have different numbers.
+    /// Returns a counter that changes with each deletion. It is not comparable between nodes.
     pub fn removals(&self) -> u64 {
         self.removals
     }
 
-    /// Returns a number that changes when a deleted topic returns with its id. The node must then write a
-    /// snapshot: Kafka loses a topic whose deletion and return it replays together.
+    /// Returns a counter that changes when a deleted topic is recreated with its old id. The node must then
+    /// write a snapshot, because Kafka loses the topic if it replays the deletion and the recreation
+    /// together.
     pub fn returns(&self) -> u64 {
         self.returns
     }
@@ -70,7 +74,7 @@ impl RemovedTopics {
         all
     }
 
-    /// Returns the record for a snapshot. `None` without deletions.
+    /// Encodes the deletions as a snapshot record. Returns `None` if there are none.
     pub(crate) fn record(&self) -> Option<NoOpRecord> {
         let mut field = Vec::new();
         for removal in self.oldest_first() {
@@ -80,7 +84,7 @@ impl RemovedTopics {
         (!field.is_empty()).then(|| NoOpRecord { unknown_tagged_fields: [(TAG, field.into())].into() })
     }
 
-    /// Adds the deletions of a snapshot's record.
+    /// Adds the deletions stored in a snapshot record.
     pub(crate) fn load(&mut self, record: &NoOpRecord) {
         let Some(mut field) = record.unknown_tagged_fields.get(&TAG).cloned() else { return };
         while let Ok(id) = field.try_get_u128()

@@ -15,11 +15,11 @@ pub type QuotaEntity = Vec<(String, Option<String>)>;
 /// Security records, by their keys.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Security {
-    /// ACLs by id. The pointer changes whenever an ACL does.
+    /// ACLs by id. The `Arc` is replaced whenever an ACL changes, so comparing pointers detects changes.
     pub acls: Arc<BTreeMap<Uuid, AccessControlEntryRecord>>,
     /// SCRAM credentials by user name and mechanism.
     pub scram: BTreeMap<(String, i8), UserScramCredentialRecord>,
-    /// Quotas by entity and quota key. The pointer changes whenever a quota does.
+    /// Quotas by entity and quota key. As with `acls`, the `Arc` is replaced whenever a quota changes.
     pub quotas: Arc<BTreeMap<(QuotaEntity, String), ClientQuotaRecord>>,
     /// Delegation tokens by id.
     pub tokens: BTreeMap<String, DelegationTokenRecord>,
@@ -68,7 +68,7 @@ impl Security {
     }
 }
 
-/// Returns the entity of a quota record. Sorting makes records with the same parts equal.
+/// Returns the entity of a quota record, sorted so that the order of its components does not matter.
 fn entity(quota: &ClientQuotaRecord) -> QuotaEntity {
     let name = |part: &ottla_codec::StrBytes| part.to_string();
     let mut entity: QuotaEntity = quota

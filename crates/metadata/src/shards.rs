@@ -1,4 +1,7 @@
-//! A persistent hash map: cheap to clone, and cheap to change while clones exist.
+//! A persistent (copy-on-write) hash map, which is cheap to clone and cheap to modify while clones exist.
+//!
+//! The entries are split into shards that clones share, so a modification copies only the shard that it
+//! touches.
 
 use std::{
     borrow::Borrow,
@@ -7,11 +10,11 @@ use std::{
     sync::Arc,
 };
 
-/// Number of shards, the parts of the map. A clone copies at most this many references, and a change copies
-/// one shard.
+/// Number of shards. The first modification after a clone copies this many pointers, and the contents of one
+/// shard.
 const SHARDS: usize = 64;
 
-/// A map of keys to values in shared shards. The iteration order depends only on the keys.
+/// A map whose shards are shared between clones. The iteration order depends only on the keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Shards<K, V> {
     shards: Arc<[Arc<BTreeMap<K, V>>]>,
@@ -25,7 +28,7 @@ impl<K, V> Default for Shards<K, V> {
     }
 }
 
-/// FNV-1a hash: the same in every process, so that all nodes iterate in the same order.
+/// FNV-1a hash. It is the same in every process, so that all nodes iterate in the same order.
 struct Fnv(u64);
 
 impl Hasher for Fnv {
@@ -83,8 +86,8 @@ impl<K: Hash + Ord + Clone, V: Clone> Shards<K, V> {
         self.shards.iter().flat_map(|shard| shard.values())
     }
 
-    /// Calls `each` for every key in a shard that differs from the shard of `old`, with the values before and
-    /// after. The values may be equal: only the shard as a whole has changed.
+    /// Calls `each` with the old and the new value of every key whose shard is not shared with `old`. The two
+    /// values may be equal, because changes are detected per shard.
     pub(crate) fn differences<'a>(
         &'a self,
         old: &'a Self,

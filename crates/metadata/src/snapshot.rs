@@ -21,7 +21,7 @@ impl Image {
     pub fn snapshot(&self) -> Vec<Fact> {
         let level = self.features.level(METADATA_VERSION);
         let mut records: Vec<MetadataRecord> = Vec::new();
-        // `metadata.version` comes first, because readers need it for the other records.
+        // `metadata.version` comes first, because readers need it to interpret the other records.
         let (first, others): (Vec<_>, Vec<_>) =
             self.features.iter().partition(|(name, _)| *name == METADATA_VERSION);
         for (name, feature_level) in first.into_iter().chain(others) {

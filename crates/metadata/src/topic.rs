@@ -11,7 +11,7 @@ use crate::{Partition, shards::Shards};
 pub struct Topic {
     /// Topic name.
     pub name: Arc<str>,
-    /// Topic id; new with every creation.
+    /// Topic id. A topic that is created again under the same name gets a new one.
     pub id: TopicId,
     /// Partitions by index. Changes replace a partition as a whole, so that images share unchanged ones.
     pub partitions: Vec<Arc<Partition>>,
@@ -45,7 +45,7 @@ pub struct Topics {
 impl Topics {
     /// Finds a topic by name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
-        // Callers may ask once per partition of a request, so a huge name must not be hashed.
+        // Callers may look up a name once per partition of a request, so avoid hashing an oversized one.
         if name.len() > MAX_TOPIC_NAME { None } else { self.by_name.get(name) }
     }
 

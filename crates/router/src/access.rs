@@ -1,4 +1,4 @@
-//! Questions of handlers: may this client do that?
+//! Authorization checks for request handlers.
 //!
 //! Without an authorizer (`authorizer.class.name`), every client may do everything.
 
@@ -24,14 +24,14 @@ const LOGGER: &str = "kafka.authorizer.logger";
 pub enum Authorization<R> {
     /// The API needs no permission.
     Open,
-    /// The handler checks permissions while it answers, or forwards the request to a controller that does.
+    /// The handler checks permissions itself, or forwards the request to a controller that does.
     InHandler,
     /// The client may do everything that is left in the request.
     Pass,
-    /// The client may do nothing of it.
+    /// The whole request is denied.
     Refuse(Reply<R>),
-    /// The client may not do some parts, which are no longer in the request. The function adds their errors
-    /// to the response.
+    /// Some items were denied and have been removed from the request. The function adds their errors to the
+    /// response.
     Part(Box<dyn FnOnce(R) -> R + Send>),
 }
 
@@ -63,7 +63,7 @@ impl<R> Authorization<R> {
         Self::then(move |response| add(response, denied))
     }
 
-    /// Changes the response with `change`.
+    /// Lets the request pass, and applies `change` to its response.
     pub(crate) fn then(change: impl FnOnce(&mut R) + Send + 'static) -> Self {
         Self::Part(Box::new(move |mut response| {
             change(&mut response);
@@ -79,7 +79,8 @@ impl RequestContext {
         self.allows_uses(operation, resource, 1)
     }
 
-    /// Checks like [`allows`](Self::allows), for several uses at once. The log has their number.
+    /// Like [`allows`](Self::allows), for a request that refers to the resource `uses` times. The number is
+    /// logged as `resourceRefCount`.
     pub(crate) fn allows_uses(&self, operation: Operation, resource: Resource<'_>, uses: usize) -> bool {
         self.decide(operation, resource, uses, true)
     }
@@ -95,8 +96,8 @@ impl RequestContext {
         }
     }
 
-    /// Does the same as [`allows`](Self::allows), but reports a denial only at the level TRACE. For questions
-    /// that the client did not cause, such as which topics of a list it sees.
+    /// Like [`allows`](Self::allows), but logs a denial only at TRACE level. It is meant for checks that the
+    /// client did not ask for, such as filtering a list of topics.
     #[must_use]
     pub fn would_allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, 1, false)
@@ -153,8 +154,8 @@ impl RequestContext {
         all.filter(|operation| self.would_allow(operation, resource)).bits()
     }
 
-    /// Returns the operations that the client may do on the cluster. Clients that may not describe the
-    /// cluster learn nothing.
+    /// Returns the operations that the client may do on the cluster, or none if it may not describe the
+    /// cluster.
     pub(crate) fn cluster_operations(&self) -> i32 {
         match self.allows(Operation::Describe, Resource::CLUSTER) {
             true => self.authorized_operations(Resource::CLUSTER),

@@ -41,7 +41,7 @@ pub struct Authenticator {
     random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
 }
 
-/// A request's header, and the body behind it.
+/// The parsed header and the undecoded body of a request.
 struct Request {
     key: i16,
     version: i16,
@@ -49,10 +49,10 @@ struct Request {
     body: Bytes,
 }
 
-/// Reason why the connection ends.
+/// A failed authentication, which closes the connection.
 struct Refused {
     message: String,
-    /// The last response. `None` if there is none.
+    /// The response to send before closing, if any.
     response: Option<Bytes>,
 }
 
@@ -65,8 +65,8 @@ impl From<String> for Refused {
 type Answer = Result<Bytes, Refused>;
 
 impl Authenticator {
-    /// Creates an authenticator. `configs` has this node's configuration with its dynamic values. `random`
-    /// returns random numbers that nobody can predict.
+    /// Creates an authenticator. `configs` is this node's configuration, including dynamic values. `random`
+    /// must return unpredictable numbers.
     #[must_use]
     pub fn new(
         configs: watch::Receiver<Arc<BrokerConfig>>,
@@ -85,7 +85,7 @@ impl Authenticator {
     }
 
     fn rules(&self, listener: &str) -> Arc<SaslListener> {
-        // A listener that the configuration lacks has no mechanisms, so it refuses all clients.
+        // A listener that is missing from the configuration has no mechanisms, so it rejects all clients.
         self.configs.borrow().sasl.listeners.get(listener).cloned().unwrap_or_default()
     }
 
@@ -96,7 +96,7 @@ impl Authenticator {
         bytes
     }
 
-    /// Serves a frame of a client that has not authenticated, or authenticates again.
+    /// Serves a frame from a client that is authenticating or re-authenticating.
     pub(crate) fn serve(&self, session: &mut Session, frame: Bytes) -> Outcome {
         let rules = self.rules(&session.listener);
         let Some(sasl) = session.sasl.as_deref_mut() else { return Outcome::Close };
@@ -129,7 +129,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the last response of a connection. The delay slows down attackers who guess passwords.
+    /// Sends the final response and closes the connection, after a delay that slows down password guessing.
     fn last(&self, response: Option<Bytes>) -> Outcome {
         let delay = self.configs.borrow().connections.failed_authentication_delay_ms;
         let answer = async move {
@@ -176,7 +176,7 @@ impl Authenticator {
     ) -> Result<ottla_security_core::sasl::Accepted, Failure> {
         let image = self.image.load();
         let config = self.configs.borrow().clone();
-        // The library is loaded only if clients may use it.
+        // The Kerberos library is loaded only if the listener has GSSAPI enabled.
         let kerberos = rules.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
         let around = Surroundings {
             token_secret: config.tokens.secret_text(),
@@ -243,7 +243,7 @@ impl Request {
         frame.map_err(|e| e.to_string().into())
     }
 
-    /// Refuses a request that does not fit the state of the connection.
+    /// Rejects a request that is not allowed at this stage of authentication.
     fn unexpected(&self, key: i16, stage: Stage) -> Refused {
         let code = ErrorCode::ILLEGAL_SASL_STATE.0;
         let response = match (stage, key) {

@@ -1,4 +1,4 @@
-//! Facts about the client of a connection, which its requests tell.
+//! Per-connection state about a client, most of which is learned from its requests.
 
 pub(crate) mod telemetry_client;
 
@@ -15,7 +15,7 @@ use crate::api::ottla_act_as::ConsoleUser;
 
 type AtClose = Box<dyn FnOnce() + Send>;
 
-/// The owner of a function that runs when a connection closes.
+/// Identifies the feature that has registered a callback for when the connection closes.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
     Telemetry,
@@ -28,7 +28,7 @@ pub struct ClientFacts {
     counts: Arc<SoftwareCounts>,
     listener: Arc<str>,
     software: OnceLock<CountedSoftware>,
-    /// The user and the browser that a console acts for (ADR 0034).
+    /// The user and browser on whose behalf a console sends requests (ADR 0034).
     pub(crate) user: OnceLock<Box<ConsoleUser>>,
     at_close: Mutex<[Option<AtClose>; 2]>,
     /// Monotonic time in milliseconds until which the client's next request must wait.
@@ -37,14 +37,14 @@ pub struct ClientFacts {
     open_until: AtomicI64,
     has_verified_node: AtomicBool,
     is_proxied: AtomicBool,
-    /// Monotonic time in milliseconds until which the client may retry a batch that was refused for lack of
-    /// memory. Set only if the broker does not remember which batch that was.
+    /// Monotonic time in milliseconds until which the client may retry a batch that was rejected for lack of
+    /// memory. Set only if the broker has not recorded which batch that was.
     pub(crate) unknown_refusals_until: AtomicI64,
 }
 
 impl ClientFacts {
-    /// Creates the facts about a new connection. `counts` will have the connection as soon as its software is
-    /// known.
+    /// Creates the state for a new connection. The connection is added to `counts` as soon as its client
+    /// software is known.
     #[must_use]
     pub fn new(counts: Arc<SoftwareCounts>, listener: Arc<str>) -> Arc<Self> {
         Arc::new(Self {
@@ -72,7 +72,7 @@ impl ClientFacts {
         self.software.get_or_init(|| self.counts.count(&self.listener, name, version));
     }
 
-    /// Notes that the client has named this cluster and this node (KIP-1242).
+    /// Records that the client has sent the expected cluster id and node id (KIP-1242).
     pub(crate) fn set_verified_node(&self) {
         self.has_verified_node.store(true, Ordering::Relaxed);
     }
@@ -82,17 +82,17 @@ impl ClientFacts {
         self.has_verified_node.load(Ordering::Relaxed)
     }
 
-    /// Notes that the client has named another port for its end of the connection than this node sees.
+    /// Records that the client has reported a different source port than the one this node sees.
     pub(crate) fn set_proxied(&self) {
         self.is_proxied.store(true, Ordering::Relaxed);
     }
 
-    /// True if the client claims to be a node behind a proxy. Believe that only in an authorized request.
+    /// True if the client claims to be a node behind a proxy. Trust this only in an authorized request.
     pub(crate) fn is_proxied(&self) -> bool {
         self.is_proxied.load(Ordering::Relaxed)
     }
 
-    /// Lets the connection's next request wait until this time.
+    /// Delays the connection's next request until this time.
     pub(crate) fn pause_until(&self, end: Millis) {
         self.paused_until.fetch_max(end.0, Ordering::Relaxed);
     }
@@ -113,12 +113,12 @@ impl ClientFacts {
         now.0 < self.open_until.load(Ordering::Relaxed)
     }
 
-    /// True if a function with this purpose waits for the end of the connection.
+    /// True if a close callback is registered for this purpose.
     pub(crate) fn has_at_close(&self, purpose: Purpose) -> bool {
         self.at_close.lock()[purpose as usize].is_some()
     }
 
-    /// Calls `run` when the connection has closed. Replaces an earlier function with the same purpose.
+    /// Calls `run` when the connection has closed. Replaces an earlier callback with the same purpose.
     pub(crate) fn at_close(&self, purpose: Purpose, run: impl FnOnce() + Send + 'static) {
         self.at_close.lock()[purpose as usize] = Some(Box::new(run));
     }

@@ -1,7 +1,8 @@
-//! Reports the requests that end a connection. The client sees only a closed connection, so the operator
-//! needs the reason in the log.
+//! Logs why a request caused its connection to be closed. The client only sees a disconnect, so the log is
+//! the one place where an operator can find the reason.
 //!
-//! The rate limit of the log exempts this module by its name. [`MAX_WARNINGS`] limits the warnings instead.
+//! This module is exempted by name from the general rate limit on log messages, and applies [`MAX_WARNINGS`]
+//! instead.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -12,16 +13,17 @@ use tracing::{debug, warn};
 
 use crate::{RequestContext, table::Served, text::cut};
 
-/// Number of warnings after which further ones are left out, until [`QUIET_MS`] is over.
+/// Number of warnings after which further ones are suppressed for [`QUIET_MS`].
 const MAX_WARNINGS: usize = 1000;
-/// Time without warnings after [`MAX_WARNINGS`]. Then all clients are forgotten.
+/// How long warnings are suppressed after [`MAX_WARNINGS`]. Afterwards, every client can cause a warning
+/// again.
 const QUIET_MS: i64 = 3_600_000;
-/// Most bytes of a client id in a warning. The rest is cut off.
+/// Length in bytes to which a client id is truncated in a warning.
 const MAX_CLIENT_ID: usize = 100;
-/// Most bytes of a reason in a warning. The rest is cut off.
+/// Length in bytes to which a reason is truncated in a warning.
 const MAX_REASON: usize = 300;
 
-/// The sender and the header of a request that ends its connection.
+/// The sender and header of a request that causes its connection to be closed.
 pub(crate) struct LastRequest {
     peer: SocketAddr,
     client_id: Option<StrBytes>,
@@ -43,7 +45,7 @@ impl LastRequest {
     }
 }
 
-/// Warns once for each host, client id, API, version and reason. Repetitions appear only at the level DEBUG.
+/// Warns once for each combination of host, client id, API, version and reason. Repeats are logged at DEBUG.
 pub(crate) struct ClosingLog {
     clock: Arc<dyn Clock>,
     warned: WarningLimit<MAX_WARNINGS, QUIET_MS>,
@@ -54,8 +56,8 @@ impl ClosingLog {
         Self { clock, warned: WarningLimit::default() }
     }
 
-    /// Reports a frame that reaches no handler. Bytes that are no request, as from a port scan, cause no
-    /// warning.
+    /// Reports a frame that did not reach a handler. Bytes that are not a Kafka request, such as those of a
+    /// port scan, cause no warning.
     #[cold]
     pub(crate) fn report_frame(&self, frame: &Bytes, peer: SocketAddr, reason: &str) {
         match LastRequest::read(frame, peer) {
@@ -70,8 +72,9 @@ impl ClosingLog {
         let LastRequest { peer, key, version, .. } = *request;
         let client_id = cut(request.client_id.as_deref().unwrap_or_default(), MAX_CLIENT_ID);
         let reason = cut(reason, MAX_REASON);
-        // Without the reason, a harmless warning would hide a later, serious one about the same client. Its
-        // numbers are left out, because sizes and positions differ between repetitions of one mistake.
+        // The reason is part of the deduplication key, because otherwise a harmless warning would hide a
+        // later, serious one about the same client. Digits are removed from it, because sizes and positions
+        // differ between repeats of the same mistake.
         let kind = reason.replace(|c: char| c.is_ascii_digit(), "");
         let line = || {
             let name = api::by_key(key).map_or("an unknown API", |api| api.name);

@@ -1,4 +1,4 @@
-//! The configuration that a node changes by itself: its own values, and the levels of its loggers.
+//! Configuration changes that a node validates or applies itself: its broker settings and its log levels.
 
 pub(crate) mod direct;
 pub(crate) mod loggers;

@@ -21,7 +21,7 @@ use crate::{
     wrong_broker::Refusals,
 };
 
-/// One connection.
+/// The router's state for one connection.
 #[derive(Debug)]
 pub struct Session {
     /// Number of the connection, unique in this process.
@@ -34,19 +34,20 @@ pub struct Session {
     pub peer: SocketAddr,
     /// Identity of the client. `None` until the client of a SASL listener has authenticated.
     pub principal: Option<Principal>,
-    /// Facts about the client, which its requests tell.
+    /// What is known about the client from its requests.
     pub client: Arc<ClientFacts>,
     /// Exists while it is unknown whether the client can use the advertised address.
     pub(crate) remote_client: Option<Box<RemoteClient>>,
     /// Authentication of the client. `None` on a listener without SASL.
     pub(crate) sasl: Option<Box<Authentication>>,
-    /// Counters of the listener.
+    /// The listener's authentication counters.
     pub(crate) logins: Arc<LoginCounts>,
     /// Quotas of the client's last request. `None` if there were none.
     pub(crate) quotas: Option<Arc<MeteredClient>>,
-    /// Refusals that send the client to another broker. `None` on the listeners of a controller.
+    /// Tracks errors that redirect the client to another broker. `None` on controller listeners.
     pub(crate) refusals: Option<Arc<Refusals>>,
-    /// True if the last request only reads, and may take long. It then ends with its connection at once.
+    /// True if the latest request is a read-only query that may take long. Such a request is canceled as soon
+    /// as the client disconnects.
     pub(crate) is_querying: bool,
 }
 
@@ -74,7 +75,7 @@ impl Session {
         }
     }
 
-    /// True if the client seems to take this broker for another one.
+    /// True if the client seems to have mistaken this broker for another one.
     pub(crate) fn is_at_wrong_broker(&self) -> bool {
         self.refusals.as_deref().is_some_and(Refusals::are_lasting) && !self.client.has_verified_node()
     }
@@ -85,14 +86,14 @@ impl Session {
     }
 }
 
-/// A request without its body.
+/// Everything that a handler knows about a request apart from its body.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
     /// API key.
     pub api_key: i16,
     /// Version of the request and of its response.
     pub api_version: i16,
-    /// Id that the response repeats.
+    /// Correlation id, which the response echoes.
     pub correlation_id: i32,
     /// Size of the request's frame in bytes. Any slice of the request keeps the whole frame in memory.
     pub frame_bytes: usize,
@@ -108,13 +109,13 @@ pub struct RequestContext {
     pub peer: SocketAddr,
     /// Identity of the client. Before a client has authenticated, it is anonymous.
     pub principal: Principal,
-    /// The true senders, if others have passed on the request in the client's name (ADR 0065).
+    /// The actual senders, if others have relayed the request on the client's behalf (ADR 0065).
     pub relays: Vec<Relay>,
-    /// Facts about the client, which its requests tell.
+    /// What is known about the client from its requests.
     pub client: Arc<ClientFacts>,
     /// Decides what the client may do. `None` if everybody may do everything.
     pub authorizer: Option<Arc<Authorizer>>,
-    /// Counts what the request costs the client. `None` if there are no quotas.
+    /// Charges the request to the client's quotas. `None` if there are no quotas.
     pub charge: Option<Charge>,
     /// Time when the request was read, in monotonic milliseconds.
     pub now: Millis,
@@ -127,12 +128,12 @@ impl RequestContext {
         self.client_id.as_ref().map_or("", StrBytes::as_str)
     }
 
-    /// Returns the client as the cause of new state, such as a producer id or a group.
+    /// Identifies the client as the creator of new state, such as a producer id or a group.
     pub(crate) fn creator(&self) -> Creator<'_> {
         Creator::Client { principal: self.principal.as_str(), id: self.client_id(), address: self.peer }
     }
 
-    /// Returns the sender of a request that names another user.
+    /// Returns the sender of this request as a relay, for a request that is made on behalf of another user.
     pub(crate) fn as_relay(&self) -> Relay {
         Relay { principal: self.principal.clone(), address: self.peer.ip().to_canonical() }
     }

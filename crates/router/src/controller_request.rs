@@ -1,7 +1,7 @@
-//! Requests for the active controller, and how a controller answers them.
+//! Requests that only the active controller can serve, and their handler on a controller.
 //!
-//! [`OnController`] serves an API that is one command for the controller. A controller that is not active
-//! answers NOT_CONTROLLER, and the sender tries another one. On brokers,
+//! [`OnController`] serves any API whose request maps to a single controller command. A controller that is
+//! not active responds with NOT_CONTROLLER, so that the sender tries another one. On brokers,
 //! [`Forwarded`](crate::controllers::Forwarded) wraps the same handler and finds the active controller.
 
 use std::{
@@ -30,17 +30,19 @@ pub trait ControllerRequest:
     /// False if the metadata image does not show the request's effect. If true, a broker sends the response
     /// only after its own image has the change.
     const CHANGES_METADATA: bool = true;
-    /// Operation on the cluster that the client must be allowed to do.
+    /// The operation on the cluster resource that the client must be authorized for.
     const NEEDS: Operation = Operation::Alter;
 
-    /// Checks what the client may do. Requests about single resources check these instead of the cluster.
+    /// Authorizes the request against the cluster. Requests about individual resources override this to
+    /// authorize those instead.
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<Self::Response> {
         Authorization::require(ctx, Self::NEEDS, Resource::CLUSTER, |code| {
             self.refuse(ctx.api_version, &denied(code))
         })
     }
 
-    /// Returns the reason if Kafka cannot read the request, and closes the connection.
+    /// Returns the reason if Kafka would fail to parse the request. The connection is then closed, as in
+    /// Kafka.
     fn malformed(&self) -> Option<&'static str> {
         None
     }
@@ -55,7 +57,7 @@ pub trait ControllerRequest:
     }
 }
 
-/// A [`ControllerRequest`] that is one command for the controller.
+/// A [`ControllerRequest`] that maps to a single controller command.
 pub trait CommandRequest: ControllerRequest + Ask<Controller, Answer = <Self as Request>::Response> {
     /// The supported versions.
     const SUPPORTED: RangeInclusive<i16>;
@@ -63,18 +65,18 @@ pub trait CommandRequest: ControllerRequest + Ask<Controller, Answer = <Self as 
     /// deletes partitions (KIP-599).
     const QUOTA_ERRORS_FROM: Option<i16> = None;
 
-    /// Returns the reason why the request is refused before the controller gets it.
+    /// Returns an error if the request must be rejected before it reaches the controller.
     fn problem(&self, _: &RequestContext) -> Option<ApiError> {
-        // Kafka's controller does not start a request whose time is over.
+        // Kafka's controller does not start a request whose timeout has already expired.
         (self.time_limit() == Some(Duration::ZERO)).then(|| ErrorCode::REQUEST_TIMED_OUT.into())
     }
 }
 
 /// A pending decision of the controller or its quorum.
 ///
-/// A handler can turn a pending change only into a reply that delays the connection's next request. So the
-/// client's next request sees the change. Kafka gives the same guarantee, because it serves one request of a
-/// connection at a time (ADR 0017).
+/// The only reply that a handler can make from a pending change is one that delays the connection's next
+/// request, which guarantees that the client's next request sees the change. Kafka gives the same guarantee,
+/// because it serves one request per connection at a time (ADR 0017).
 pub(crate) struct PendingChange<T>(BoxFuture<'static, Result<T, ApiError>>);
 
 impl<T: Send + 'static> PendingChange<T> {
@@ -82,13 +84,13 @@ impl<T: Send + 'static> PendingChange<T> {
         Self(answer.boxed())
     }
 
-    /// Calls `look` with the answer when it comes.
+    /// Calls `look` with the result when it arrives.
     pub(crate) fn inspect(self, look: impl FnOnce(&Result<T, ApiError>) + Send + 'static) -> Self {
         Self(self.0.inspect(look).boxed())
     }
 
-    /// Returns a reply with the response that `answer` makes. The connection's next request waits for this
-    /// response.
+    /// Returns a reply whose response `answer` builds from the result. The connection's next request waits
+    /// for this response.
     pub(crate) fn reply<R: Send + 'static>(
         self,
         answer: impl FnOnce(Result<T, ApiError>) -> R + Send + 'static,
@@ -96,8 +98,8 @@ impl<T: Send + 'static> PendingChange<T> {
         Reply::later(self.0.map(answer)).before_next_request()
     }
 
-    /// Returns the reply to `request`: the response, or a refusal if there is an error or the time limit is
-    /// over.
+    /// Returns the reply to `request`: the controller's response, or an error response if the change fails or
+    /// the request times out.
     pub(crate) fn reply_to<R: ControllerRequest<Response = T>>(self, request: R, version: i16) -> Reply<T> {
         let mut decision = self.0;
         let mut timer = timer(request.time_limit());
@@ -112,7 +114,8 @@ impl<T: Send + 'static> PendingChange<T> {
     }
 }
 
-/// Ends with REQUEST_TIMED_OUT after the limit. Unlike tokio's `timeout`, it is compiled once for all APIs.
+/// Resolves to REQUEST_TIMED_OUT after `limit`. Unlike Tokio's generic `timeout`, it is compiled only once
+/// for all APIs.
 fn timer(limit: Option<Duration>) -> BoxFuture<'static, ApiError> {
     let Some(limit) = limit else { return pending().boxed() };
     Box::pin(async move {
@@ -128,7 +131,7 @@ pub(crate) fn asker(ctx: &RequestContext) -> Arc<Asker> {
     Arc::new(Asker { principal: ctx.principal.clone(), address, client_id, relays: ctx.relays.clone() })
 }
 
-/// Submits a client's question to this node's controller. See [`quorum::submit`].
+/// Submits a client's request to this node's controller. See [`quorum::submit`].
 pub(crate) fn submit<Q: Ask<Controller>>(
     quorum: &dyn Quorum,
     ctx: &RequestContext,
@@ -137,7 +140,7 @@ pub(crate) fn submit<Q: Ask<Controller>>(
     PendingChange::new(quorum::submit(quorum, Requested { question, asker: asker(ctx) }))
 }
 
-/// Serves an API whose request is one command for this node's controller.
+/// Serves an API by submitting its request to this node's controller as a single command.
 pub(crate) struct OnController<R> {
     quorum: Arc<dyn Quorum>,
     request: PhantomData<fn(R)>,

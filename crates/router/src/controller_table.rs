@@ -1,4 +1,4 @@
-//! The APIs of a controller's listeners, one line each.
+//! The dispatch table of a controller's listeners, with one line per API.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use crate::{
     tokens::TokensOnController,
 };
 
-/// The parts of a controller that handlers use.
+/// The components of a controller that handlers use.
 pub struct ControllerServices {
     /// Id of this controller.
     pub node_id: NodeId,
     /// Id of the cluster.
     pub cluster_id: Arc<str>,
-    /// The configuration at start.
+    /// The configuration at startup.
     pub config: Arc<BrokerConfig>,
     /// Every configured value with its source.
     pub settings: Arc<Settings>,
@@ -39,23 +39,23 @@ pub struct ControllerServices {
     pub image: Arc<ImageCell>,
     /// The metadata quorum, to which this controller belongs.
     pub quorum: Arc<dyn Quorum>,
-    /// Sends raft's messages to the other controllers, also in responses.
+    /// Sends raft messages to the other controllers, including those that travel in responses.
     pub raft_sender: ottla_membership::quorum::transport::Sender,
     /// The metadata log on this node. Observers fetch it.
     pub metadata_log: Arc<dyn MetadataLogView>,
     /// Clock for the time of each observer's last fetch.
     pub clock: Arc<dyn Clock>,
-    /// Learns which connections brokers use for heartbeats. `()` ignores them.
+    /// Is told which connections brokers use for heartbeats. `()` ignores them.
     pub broker_connections: Arc<dyn BrokerConnections>,
     /// Levels of this process's loggers.
     pub loggers: Loggers,
     /// Waits for the backup of ACLs and users. `None` without backups.
     pub confirm_backup: Option<ConfirmBackup>,
-    /// Collects facts for the console.
+    /// Collects this node's reports for the console.
     pub reporter: crate::Reporter,
-    /// Tells this node's clock, and the peers that it cannot reach.
+    /// Reports this node's clock and the peers that it cannot reach.
     pub network_watch: Arc<ottla_membership::network::NetworkWatch>,
-    /// Limits the clients, also those whose requests brokers forward.
+    /// Client quotas, which also apply to requests that brokers forward.
     pub quotas: Arc<Quotas>,
 }
 
@@ -72,7 +72,7 @@ pub fn controller_table(services: &ControllerServices) -> Table {
     Table::of(lines, services)
 }
 
-/// Ottla's own APIs, which ApiVersions lists only to Ottla.
+/// Ottla's private APIs, which ApiVersions advertises only to Ottla's own clients.
 fn private_lines() -> Vec<Line<ControllerServices>> {
     vec![
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
@@ -98,7 +98,7 @@ fn line<H: Handler>(handler: impl Fn(&ControllerServices) -> H + 'static) -> Lin
     Line::new(handler)
 }
 
-/// Returns the line of Envelope. `inner` has the APIs that brokers forward.
+/// Returns the table line for Envelope. `inner` has the APIs that brokers forward.
 fn envelope(inner: Arc<Table>) -> Line<ControllerServices> {
     line(move |s| envelope::Envelope {
         inner: inner.clone(),
@@ -161,7 +161,7 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
     ]
 }
 
-/// APIs that brokers use for themselves.
+/// APIs that brokers call on their own behalf.
 fn from_brokers() -> Vec<Line<ControllerServices>> {
     vec![
         line(|_| sasl_handshake::SaslHandshake),

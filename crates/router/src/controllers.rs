@@ -1,9 +1,9 @@
-//! Sends requests of clients to the active controller. [`ActiveController`] finds that controller.
+//! Sends client requests to the active controller, which [`ActiveController`] locates.
 //!
-//! If another node is the active controller, a client's request is sent in an Envelope (KIP-590).
+//! If another node is the active controller, the request is forwarded in an Envelope (KIP-590).
 //!
-//! Clients get the response to a change when the change is committed and this node's image has it. So clients
-//! can use a topic as soon as its creation is answered.
+//! The response to a change is held back until the change is committed and appears in this node's metadata
+//! image, so that a client can use a topic as soon as CreateTopics returns.
 
 mod auto_create;
 mod forward;
@@ -29,11 +29,12 @@ pub struct Controllers {
     num_partitions: i32,
     /// `default.replication.factor` of this node, or -1 in the same way.
     replication_factor: i16,
-    /// Topics that are created with settings of their own.
+    /// Internal topics, which are created with their own settings.
     internal_topics: Vec<InternalTopic>,
     /// Names of topics that are being created in the background.
     being_created: Mutex<HashSet<Arc<str>>>,
-    /// Warnings about topics that cannot be created. Clients retry many times per second.
+    /// Deduplicates warnings about topics that cannot be created, because clients retry many times per
+    /// second.
     warnings: WarnOnce,
 }
 

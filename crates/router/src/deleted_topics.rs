@@ -1,8 +1,9 @@
-//! Names of topics that were deleted a short while ago.
+//! Remembers the names of recently deleted topics.
 //!
-//! Some clients delete a topic, then request its metadata until it is gone. Such a request may also create
-//! topics. So Metadata answers UNKNOWN_TOPIC_OR_PARTITION for these names, as Kafka does, and creates the
-//! topic after the response. Metadata creates topics with other names before it answers (ADR 0007).
+//! Some clients delete a topic and then poll its metadata until it is gone. Metadata normally auto-creates a
+//! missing topic before it responds (ADR 0007), so such a client would never see the topic disappear. For a
+//! recently deleted name, Metadata therefore responds with UNKNOWN_TOPIC_OR_PARTITION, as Kafka does, and
+//! creates the topic only after the response.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 
 /// Time for which a name is remembered, in milliseconds. Clients that wait for a deletion give up sooner.
 const REMEMBERED_MS: i64 = 60_000;
-/// Maximum number of remembered names, of 249 bytes at most. The oldest name is forgotten first.
+/// Maximum number of remembered names, each at most 249 bytes long. The oldest name is forgotten first.
 const MAX_NAMES: usize = 4096;
 
 /// Remembers the names of deleted topics for a minute. The thread that applies metadata images adds names;

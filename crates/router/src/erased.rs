@@ -1,7 +1,7 @@
-//! Handlers and responses without their types.
+//! Type-erased handlers and responses.
 //!
-//! The compiler repeats generic code for each of over 100 handlers. So only decoding and encoding are
-//! generic. Quotas, metrics and Envelopes use the traits of this module (ADR 0038).
+//! Generic code is compiled again for each of over 100 handlers, so only decoding and encoding are generic.
+//! Quotas, metrics and Envelopes use the trait objects of this module instead (ADR 0038).
 
 use std::any::Any;
 

@@ -1,11 +1,12 @@
 //! Fetch sessions (KIP-227).
 //!
-//! A session remembers the partitions that a client fetches. Requests then name only changed partitions, and
-//! responses contain only partitions with news. The handler reads only partitions that may have news
-//! (docs/adr/0055).
+//! A session remembers the partitions that a client fetches, so that requests list only the partitions that
+//! have changed, and responses contain only those with new records, new offsets or errors. The handler also
+//! skips reading the partitions that cannot have anything new (docs/adr/0055).
 //!
-//! This module does no I/O: the Fetch handler reads the replicas, and passes results and time as arguments.
-//! Each session has its own lock. Only the start and the end of a session change the table of all sessions.
+//! This module does no I/O: the Fetch handler reads the replicas, and passes in the results and the time.
+//! Each session has its own lock, and the table of all sessions changes only when a session is created or
+//! removed.
 
 mod admission;
 mod entry;
@@ -36,8 +37,9 @@ use crate::repeats::merge_repeats;
 pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// Session epoch of a request that ends its session or uses none.
 const FINAL_EPOCH: i32 = -1;
-/// Maximum memory in bytes of one session: 100,000 partitions with the longest names, or twice as many with
-/// topic ids. Beyond it, the client has no session, and must name all partitions in each request.
+/// Maximum memory in bytes of one session, enough for 100,000 partitions with the longest topic names, or
+/// twice as many with topic ids. A client that needs more gets no session, and must list all partitions in
+/// each request.
 const MAX_SESSION_BYTES: usize = 64 << 20;
 
 /// Limits of [`FetchSessions`].
@@ -45,7 +47,7 @@ const MAX_SESSION_BYTES: usize = 64 << 20;
 pub(crate) struct SessionLimits {
     /// `max.incremental.fetch.session.cache.slots`.
     pub(crate) slots: usize,
-    /// Maximum memory in bytes of all sessions. Beyond it, sessions neither begin nor grow.
+    /// Maximum memory in bytes of all sessions. At this limit, sessions can neither be created nor grow.
     pub(crate) bytes: usize,
     /// Interval in milliseconds at which all partitions of a follower's session are read.
     pub(crate) full_check_interval_ms: i64,
@@ -57,7 +59,7 @@ pub(crate) struct FetchSessions {
     limits: SessionLimits,
     /// No other lock is taken while this one is held.
     table: RwLock<HashMap<i32, Arc<Entry>>>,
-    /// Held while a new session gets its room. Requests of existing sessions never take it.
+    /// Held while a slot and memory are found for a new session. Requests in existing sessions never take it.
     admission: Mutex<Admission>,
     /// Approximate memory of all sessions.
     bytes: AtomicUsize,
@@ -65,7 +67,7 @@ pub(crate) struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// `seed` is a random number for session ids. `counts` gets the numbers of sessions and partitions.
+    /// `seed` is a random number for generating session ids. `counts` receives the session metrics.
     #[must_use]
     pub(crate) fn new(limits: SessionLimits, seed: u64, counts: Arc<FetchSessionCounts>) -> Self {
         let admission = Mutex::new(Admission::new(seed));
@@ -84,7 +86,7 @@ impl FetchSessions {
         self.table.read().get(&request.id).filter(|entry| entry.owner.is(&request.client)).cloned()
     }
 
-    /// Returns about how many partitions of its session a request reads or removes.
+    /// Estimates how many partitions of its session a request will read or remove.
     pub(crate) fn work(&self, request: &SessionRequest) -> usize {
         let Some(entry) = self.find(request) else { return 0 };
         entry.lock().as_ref().map_or(0, |session| match request.epoch {
@@ -142,7 +144,7 @@ impl FetchSessions {
         self.remove(&session.entry);
     }
 
-    /// Ends a session. False if it had ended before.
+    /// Removes a session. Returns false if it was already removed.
     fn remove(&self, entry: &Entry) -> bool {
         let mut locked = entry.lock();
         let Some(session) = locked.take() else { return false };
@@ -154,8 +156,8 @@ impl FetchSessions {
         true
     }
 
-    /// Changes the memory of a session. False if the session may not grow so far. The caller has locked the
-    /// session, unless it is new.
+    /// Sets the memory reserved for a session. Returns false if that would exceed a limit. The caller must
+    /// hold the session's lock, unless the session is new.
     fn reserve(&self, entry: &Entry, bytes: usize) -> bool {
         let before = entry.bytes();
         if bytes == before {
@@ -170,7 +172,7 @@ impl FetchSessions {
         fits
     }
 
-    /// Notes the size of a session, and frees the reserved memory beyond `bytes`.
+    /// Records the number of partitions in a session, and releases its reserved memory beyond `bytes`.
     fn count(&self, entry: &Entry, partitions: usize, bytes: usize) {
         self.reserve(entry, bytes);
         let before = entry.replace_size(partitions);
@@ -180,7 +182,7 @@ impl FetchSessions {
     }
 }
 
-/// Removes duplicate partitions. The first position and the last values count.
+/// Removes duplicate partitions, keeping the position of the first occurrence and the values of the last.
 fn last_of_each(wanted: Vec<Wanted>) -> Vec<Wanted> {
     merge_repeats(wanted, |one| one.key.clone(), |first, last| *first = last)
 }

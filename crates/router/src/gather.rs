@@ -1,4 +1,5 @@
-//! Encodes responses with records. The records are not copied, but stay in memory or in a file.
+//! Encodes responses that contain records, for scatter-gather I/O. The records are not copied: the frame
+//! refers to them where they are, in memory or in a file.
 
 use bytes::{BufMut, BytesMut};
 use ottla_codec::{EncodeError, put_varint};
@@ -6,7 +7,7 @@ use ottla_net::{Frame, Part};
 
 use crate::topics::leader_hint::LeaderEndpoint;
 
-/// Holds everything of a response except records, and notes the positions of the records.
+/// A response being encoded. The buffer holds everything except the records, which are inserted by position.
 pub(crate) struct Gather {
     pub(crate) out: BytesMut,
     is_flexible: bool,
@@ -78,7 +79,8 @@ impl Gather {
             frame.0.push(part);
         }
         if frame.0.is_empty() {
-            // With two parts, the response counts as records. Other responses then cannot displace it.
+            // Two parts make the memory accounting treat this as a response with records, which other
+            // responses cannot displace.
             frame.0.push(Part::Bytes(rest.split_to(4)));
         }
         frame.0.push(Part::Bytes(rest));

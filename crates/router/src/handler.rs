@@ -10,10 +10,10 @@ use ottla_net::{Frame, Next, Work, blocking::Computations};
 
 use crate::{Authorization, RawRequest, RequestContext, Throttled, work::FEW_ENTRIES};
 
-/// Size in bytes from which a response is not encoded on a worker.
+/// Size in bytes from which a response is encoded off the Tokio worker threads.
 const LARGE_RESPONSE: usize = 1 << 20;
 
-/// The encoding of such responses.
+/// Limits how many large responses are encoded concurrently.
 static LARGE_RESPONSES: Computations = Computations::new();
 
 /// The reply to a request.
@@ -40,7 +40,7 @@ pub enum Reply<R> {
     /// No response, but the effects come later. The connection's next request waits for them. If the future
     /// returns a reason, the connection is closed.
     NoneLater(BoxFuture<'static, Result<(), String>>),
-    /// No response. The connection is closed, and the log gets this reason.
+    /// No response. The connection is closed, and this reason is logged.
     Close(String),
 }
 
@@ -50,8 +50,8 @@ impl<R: 'static> Reply<R> {
         Self::Later { answer: answer.boxed(), holds: None, next: Next::AtOnce }
     }
 
-    /// Declares that the reply keeps no slice of the request's frame, but holds `bytes` of memory. The frame
-    /// can be freed.
+    /// Declares that the reply keeps no slice of the request's frame, so that the frame can be freed, and
+    /// that it holds `bytes` of memory instead.
     #[must_use]
     pub fn holding(self, bytes: usize) -> Self {
         match self {
@@ -60,8 +60,8 @@ impl<R: 'static> Reply<R> {
         }
     }
 
-    /// Delays the connection's next request until this response was sent. So the next request sees the
-    /// effects of this one. Earlier requests are not affected.
+    /// Delays the connection's next request until this response has been sent, so that it sees the effects of
+    /// this request. Earlier requests are not affected.
     #[must_use]
     pub fn before_next_request(self) -> Self {
         self.with_next(Next::WhenAnswered)
@@ -89,7 +89,7 @@ impl<R: 'static> Reply<R> {
     }
 }
 
-/// One API. The table gives the handler everything that it needs.
+/// The handler of one API. Its line in the dispatch table constructs it with all its dependencies.
 pub trait Handler: Send + Sync + 'static {
     /// The request. One type covers all versions.
     type Request: Request;
@@ -100,12 +100,13 @@ pub trait Handler: Send + Sync + 'static {
     /// The lowest version in ApiVersions. As in Kafka, some APIs advertise versions that they do not support,
     /// because some clients expect them.
     const ADVERTISED_FROM: i16 = *Self::VERSIONS.start();
-    /// False if clients have no quotas for the API. The requests of such APIs keep the cluster together, or
-    /// begin a connection.
+    /// False if client quotas do not apply to the API, because its requests coordinate the cluster or set up
+    /// a connection.
     const HAS_QUOTAS: bool = true;
-    /// True if the work grows only with the request, and not with the node's state. Workers serve small
-    /// requests of such APIs, and these never wait for long ones. Requests that keep the cluster together
-    /// must not wait.
+    /// True if the work grows only with the size of the request, and not with the node's state. Small
+    /// requests of such APIs are served directly on the Tokio worker threads, and never queue behind long
+    /// ones. This is the default for APIs without quotas, because requests that coordinate the cluster must
+    /// not be delayed.
     const IS_LINEAR: bool = !Self::HAS_QUOTAS;
 
     /// Returns the work that a request may cause.
@@ -116,8 +117,8 @@ pub trait Handler: Send + Sync + 'static {
     /// Checks what the client may do, before [`handle`](Self::handle) gets the request. Only called if there
     /// is an authorizer.
     ///
-    /// Takes the parts out of the request that the client may not use. The client must not learn from their
-    /// errors whether something exists that it may not describe.
+    /// Removes the parts of the request that the client is not authorized for. Their errors must not reveal
+    /// whether a resource exists if the client may not describe it.
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response>;
 
     /// Handles a request. May lock a partition and write to its log, but never waits for other nodes or
@@ -155,7 +156,7 @@ pub(crate) fn serve<H: Handler>(
     }
 }
 
-/// A response that can be encoded. Its error codes are counted before.
+/// A response that can be encoded. Its error codes are counted before encoding.
 pub trait IntoFrame: ErrorCodes {
     /// Encodes the whole frame, with length prefix and response header.
     ///
@@ -171,7 +172,8 @@ impl<T: Encodable + ErrorCodes> IntoFrame for T {
     }
 }
 
-/// Encodes a response. A large one leaves the worker first, so that other connections do not wait.
+/// Encodes a response. A large one is encoded off the Tokio worker thread, so that it does not delay other
+/// connections.
 fn encode_aside_if(
     is_large: bool,
     encode: &dyn Fn() -> Result<Bytes, EncodeError>,

@@ -5,8 +5,8 @@
 //! Modules:
 //! - `service`: reads the header of a request, checks its version, and finds its handler;
 //! - `authentication`: authenticates the clients of listeners with SASL;
-//! - `handler`: the trait that each API implements, and `work`: which requests leave the workers;
-//! - `erased`: handlers and responses without their types;
+//! - `handler`: the trait that each API implements, and `work`: which requests run off the Tokio workers;
+//! - `erased`: type-erased handlers and responses;
 //! - `access`: what a client may do, according to the authorizer;
 //! - `quotas`: how much a client may use, and `throttled`: responses that tell it to wait;
 //! - `table`: the APIs of a broker's listeners;
@@ -15,13 +15,13 @@
 //! - `controller_request`: requests that only the active controller can answer, and how a controller serves
 //!   them;
 //! - `controllers`: forwards such requests to the active controller;
-//! - `client`: facts about the client of a connection;
+//! - `client`: what is known about the client of a connection;
 //! - `fetch_session`: fetch sessions (KIP-227);
 //! - `deleted_topics`: names of recently deleted topics;
 //! - `request_log`: logs requests, if an operator asks for that;
 //! - `signing_keys`: the keys that sign OAuth tokens;
-//! - `loopback`: warns if clients elsewhere are told to connect to localhost;
-//! - `wrong_broker`: notices clients that take this broker for another one;
+//! - `loopback`: warns if remote clients are told to connect to localhost;
+//! - `wrong_broker`: detects a client that keeps sending requests to the wrong broker;
 //! - `topics`, `coordinators`, `configs`, `tokens`: the steps that the APIs of each of these have in common;
 //! - `repeats`: merges the entries that a request names more than once;
 //! - `text`: converts the strings of messages.

@@ -1,8 +1,9 @@
 //! Warns if clients on other machines, or in other containers, are told to connect to localhost.
 //!
-//! A client asks any broker for metadata. Then it connects to the advertised addresses of the brokers. If the
-//! advertised host is localhost, a client elsewhere tries to reach its own machine. Such a client keeps its
-//! first connection open, and sends nothing but requests that any broker can answer.
+//! A client asks any broker for metadata, and then connects to the advertised addresses. If the advertised
+//! host is localhost, a remote client ends up connecting to its own machine. The broker recognizes such a
+//! client by its behavior: it keeps its bootstrap connection open, but only ever sends requests that any
+//! broker can serve.
 
 use std::{
     collections::VecDeque,
@@ -16,7 +17,8 @@ use ottla_config::Endpoint;
 use ottla_net::ConnectionInfo;
 use parking_lot::Mutex;
 
-/// Time between the first metadata and the warning. Clients that can use the address connect within a second.
+/// Time from the first Metadata request to the warning. Clients that can use the address connect within a
+/// second.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of addresses per listener whose clients are known to reach this broker. The oldest is
 /// forgotten first.
@@ -37,7 +39,8 @@ struct Listener {
 
 #[derive(Default)]
 struct Clients {
-    /// Addresses whose clients have sent requests for this broker in particular.
+    /// Addresses whose clients have sent requests meant for this specific broker, which shows that they reach
+    /// it.
     reaching: VecDeque<IpAddr>,
     is_warned: bool,
 }
@@ -62,7 +65,7 @@ impl LoopbackListeners {
         Self(advertised.iter().filter(is_loopback).map(listener).collect())
     }
 
-    /// Returns the observer of a new connection. Most connections need none.
+    /// Returns a tracker for a new connection, or `None` if it need not be watched, as is true for most.
     pub(crate) fn observe(&self, connection: &ConnectionInfo) -> Option<RemoteClient> {
         let peer = connection.peer.ip().to_canonical();
         if peer.is_loopback() {
@@ -84,7 +87,8 @@ impl LoopbackListeners {
 pub(crate) struct RemoteClient {
     listener: Arc<Listener>,
     peer: IpAddr,
-    /// Exists since the first request for metadata, until the connection is closed.
+    /// Set by the first Metadata request. The delayed check holds a weak reference to it, to find out whether
+    /// the connection is still open.
     asked: Option<Arc<()>>,
     is_reaching: bool,
 }
@@ -121,7 +125,8 @@ impl RemoteClient {
 }
 
 impl Clients {
-    /// True if there is nothing to find out about the clients at the address.
+    /// True if clients at this address need not be watched, because they reach the broker or the warning was
+    /// already logged.
     fn is_settled(&self, peer: IpAddr) -> bool {
         self.is_warned || self.reaching.contains(&peer)
     }
@@ -135,7 +140,8 @@ impl Clients {
         }
     }
 
-    /// True once per listener, if no client at the address has reached this broker.
+    /// Returns true if the warning is due because no client at the address has reached this broker. This
+    /// happens at most once per listener.
     fn miss(&mut self, peer: IpAddr) -> bool {
         let is_missed = !self.is_settled(peer);
         self.is_warned |= is_missed;
@@ -171,7 +177,7 @@ fn is_loopback(host: &str) -> bool {
         || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
-/// True if this machine has the address. Its clients can use localhost, too.
+/// True if the address belongs to this machine, in which case its clients can use localhost too.
 fn is_own(peer: IpAddr) -> bool {
     UdpSocket::bind((peer, 0)).is_ok()
 }

@@ -1,7 +1,8 @@
 //! Serves versions 0 and 1 of CreateTopics, which Kafka 4 has removed (KIP-896) but some programs still send.
 //!
-//! Both only lack fields of version 2, so they are converted to it. A controller of Kafka 4 then accepts the
-//! forwarded request, too. ApiVersions does not list them, so no client prefers them.
+//! Both versions merely lack some fields of version 2, so requests are converted to version 2, which also
+//! lets a Kafka 4 controller accept them when they are forwarded. ApiVersions does not advertise the old
+//! versions, so that no client prefers them.
 
 use bytes::{BufMut, Bytes};
 use futures::FutureExt;
@@ -37,7 +38,8 @@ pub(crate) fn downgrade(version: i16, outcome: Outcome) -> Outcome {
     }
 }
 
-/// Both versions lack the throttle time, and version 0 also lacks the error messages.
+/// Re-encodes a version 2 response. Both old versions lack the throttle time, and version 0 also lacks the
+/// error messages.
 fn old_frame(version: i16, frame: &Frame) -> Option<Frame> {
     let [Part::Bytes(bytes)] = &frame.0[..] else { return None };
     let response: CreateTopicsResponse =
@@ -56,7 +58,7 @@ fn old_frame(version: i16, frame: &Frame) -> Option<Frame> {
     Some(Bytes::from(old).into())
 }
 
-/// Writes a string that version 2 had room for.
+/// Writes a nullable string. Its length fits into an `i16`, because it was decoded from version 2.
 fn put_string(out: &mut Vec<u8>, text: Option<&str>) {
     out.put_i16(text.map_or(-1, |text| text.len() as i16));
     out.put_slice(text.unwrap_or_default().as_bytes());

@@ -1,8 +1,9 @@
 //! Enforces quotas: measures the requests of each client, and makes clients above their quota wait (KIP-13,
 //! KIP-124, KIP-219).
 //!
-//! A client above its quota gets its response at once, with the time that it must wait. For that time, no
-//! more requests are read from its connection. The rules are in [`ottla_security_core::quotas`].
+//! A client that exceeds its quota gets its response immediately, together with a throttle time, and no
+//! further requests are read from its connection until that time has passed. The rules are in
+//! [`ottla_security_core::quotas`].
 
 use std::{
     sync::{
@@ -22,7 +23,7 @@ use ottla_types::{Clock, Millis};
 
 use crate::{ClientFacts, RequestContext, throttled::Throttled};
 
-/// Percent of one thread, for each second that a request used in each second.
+/// Converts seconds of thread time into the unit of the request quota, which is percent of one thread.
 const PERCENT: f64 = 100.0;
 
 /// Finds the quotas of clients.
@@ -38,14 +39,15 @@ pub(crate) struct MeteredClient {
     meter: Arc<Meter>,
     user: Principal,
     client_id: Box<str>,
-    /// The connection that must wait. `None` for a request in an Envelope, because that connection belongs to
-    /// a broker.
+    /// The connection to pause when the client is throttled. `None` for a request in an Envelope, because
+    /// that connection belongs to a broker.
     connection: Option<Arc<ClientFacts>>,
-    /// True if the client is a follower that fetches from this broker. Its time does not count.
+    /// True if the client is a follower that fetches from this broker. Followers are exempt from the request
+    /// quota.
     is_follower: AtomicBool,
 }
 
-/// Costs of a request for its client.
+/// Charges one request to its client's quotas.
 #[derive(Clone, Debug)]
 pub struct Charge {
     client: Arc<MeteredClient>,
@@ -64,8 +66,8 @@ impl Meter {
         Arc::new(Self { quotas, clock })
     }
 
-    /// Returns the quotas of a connection's client. `None` if there are no quotas. `known` has those of the
-    /// previous request.
+    /// Returns the quotas of a connection's client, or `None` if there are no quotas. `known` caches the
+    /// result from the previous request.
     pub(crate) fn client(
         self: &Arc<Self>,
         known: &mut Option<Arc<MeteredClient>>,
@@ -89,8 +91,9 @@ impl Meter {
         Some(client)
     }
 
-    /// Begins the charge for a request in an Envelope. `None` if there are no quotas. The broker makes its
-    /// client wait, because the connection to the controller belongs to the broker.
+    /// Begins the charge for a request in an Envelope, or returns `None` if there are no quotas. The
+    /// controller does not pause the connection, which belongs to the forwarding broker. That broker
+    /// throttles its client.
     pub(crate) fn forwarded(
         self: &Arc<Self>,
         user: &Principal,
@@ -127,8 +130,8 @@ impl Meter {
 }
 
 impl MeteredClient {
-    /// Begins the charge for a request. Counts the bytes of a Produce request at once, so that the next
-    /// request has to wait even if this one is not answered yet.
+    /// Begins the charge for a request. The bytes of a Produce request are charged immediately, so that the
+    /// next request is delayed even if this one has no response yet.
     pub(crate) fn begin_charge(self: Arc<Self>, api_key: i16, frame_bytes: usize) -> Charge {
         let mut charge = Charge { client: self, owed_ms: 0 };
         if api_key == api::PRODUCE {
@@ -147,7 +150,7 @@ impl MeteredClient {
         self.quotas.of(kind).map_or(0, |usage| usage.charge(now, amount))
     }
 
-    /// Makes the connection wait.
+    /// Records the throttle time, and pauses the connection for that long.
     fn throttle(&self, kind: QuotaType, now: Millis, ms: i32) {
         if ms <= 0 {
             return;
@@ -168,8 +171,8 @@ impl MeteredClient {
         }
     }
 
-    /// Returns the throttle time for the time that earlier requests have used. As in Kafka, at most one
-    /// sample of the window.
+    /// Returns the throttle time under the request quota, based on the thread time of earlier requests. As in
+    /// Kafka, it is capped at one sample of the quota window.
     fn time_excess(&self, now: Millis) -> i32 {
         if self.is_follower.load(Ordering::Relaxed) {
             return 0;
@@ -196,9 +199,9 @@ impl Charge {
         self.client.add_time(time);
     }
 
-    /// Writes the throttle time into the response, and makes the connection wait. The response may already
-    /// have a time, from the active controller or from [`add_fetch`](Self::add_fetch). The longest time
-    /// counts.
+    /// Writes the throttle time into the response, and pauses the connection. If the response already has a
+    /// throttle time, from the active controller or from [`add_fetch`](Self::add_fetch), the longer one
+    /// applies.
     pub(crate) fn throttle(&self, response: &mut dyn Throttled) {
         let now = self.client.now();
         let mut field = response.throttle_time_ms();
@@ -232,7 +235,8 @@ impl Charge {
         (charge.throttle_ms, charge.is_refused)
     }
 
-    /// Counts records that a consumer gets in any case. Returns the throttle time in milliseconds.
+    /// Charges records that are sent to a consumer regardless of its quota. Returns the throttle time in
+    /// milliseconds.
     pub(crate) fn add_sent(&self, bytes: usize) -> i32 {
         let now = self.client.now();
         let throttle_ms = self.client.quotas.charge_sent(now, bytes);
@@ -242,8 +246,8 @@ impl Charge {
 }
 
 impl RequestContext {
-    /// Returns the client, if there are quotas that may limit its changes of partitions. `knows_refusals` is
-    /// true if the client knows THROTTLING_QUOTA_EXCEEDED.
+    /// Identifies the client for the controller mutation quota, or returns `None` if there are no quotas.
+    /// `knows_refusals` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
     pub(crate) fn requester(&self, knows_refusals: bool) -> Option<Requester> {
         self.charge.as_ref().map(|_| Requester {
             user: self.principal.name().to_owned(),

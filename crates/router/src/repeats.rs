@@ -1,4 +1,4 @@
-//! Entries that a request names more than once.
+//! Merges duplicate entries in a request.
 
 use std::{collections::HashMap, hash::Hash};
 

@@ -1,5 +1,5 @@
-//! Logs requests, if the logger `kafka.request.logger` has the level DEBUG. The lines have the form and the
-//! keys of Kafka's, without the contents of request and response.
+//! Logs requests if the logger `kafka.request.logger` is at DEBUG level. The lines have Kafka's format and
+//! keys, but omit the request and response bodies.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ impl Logged {
         })
     }
 
-    /// Logs the request. `local` is the time of the handler, `remote` the wait for replicas or for new
-    /// records.
+    /// Logs the request. `local` is the time spent in the handler, and `remote` the time spent waiting for
+    /// replicas or for new records.
     pub(crate) fn answered(mut self, local: Duration, remote: Duration) {
         let ms = |time: Duration| json!(time.as_secs_f64() * 1000.0);
         self.0["totalTimeMs"] = ms(local + remote);

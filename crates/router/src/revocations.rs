@@ -1,6 +1,8 @@
-//! Lets the response to a change that takes access away wait for the backup (docs/adr/0045).
+//! Delays the response to a change that revokes access until the change is backed up, because a restore could
+//! otherwise undo it (docs/adr/0045).
 //!
-//! The change itself takes effect at once, so an outage of the store never keeps an intruder in.
+//! The change itself takes effect immediately, so an object storage outage never prevents locking out an
+//! intruder.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -16,18 +18,19 @@ use crate::{
     Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled, text::wire_cut,
 };
 
-/// Waits until the backup has the committed ACLs and users, or returns the reason why it may not. The
-/// argument is the image from before the change.
+/// Waits until the backup contains the committed ACLs and users, or returns the reason why that could not be
+/// confirmed. The argument is the metadata image from before the change.
 pub type ConfirmBackup = Arc<dyn Fn(Arc<Image>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Error code and message of each result in a response.
 pub(crate) type Results<'a> = Vec<(&'a mut i16, &'a mut Option<StrBytes>)>;
 
-/// A request that can take access away.
+/// A request that can revoke access.
 pub(crate) trait Revocation:
     Request<Response: IntoFrame + Throttled + Send + 'static> + 'static
 {
-    /// False if the request only grants access. The state has no say, because a retry must wait too.
+    /// False if the request only grants access. This must not depend on the current state, because a retry of
+    /// a change that is already applied has to wait too.
     fn may_revoke(&self, _: &BrokerConfig) -> bool {
         true
     }
@@ -59,7 +62,8 @@ impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for
     }
 
     fn handle(&self, ctx: &RequestContext, request: R) -> Reply<R::Response> {
-        // A forwarded request has no protocol. Its broker waits, because many clients share its connection.
+        // A forwarded request has no protocol. The forwarding broker does the waiting instead, because many
+        // clients share its connection to the controller.
         let backup = match &self.confirm {
             Some(confirm) if ctx.protocol.is_some() && request.may_revoke(&self.config) => {
                 confirm(self.image.get())
@@ -80,9 +84,10 @@ impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for
     }
 }
 
-/// Waits for the backup if a result says that access is gone. Turns those results into errors if it fails.
+/// Waits for the backup if any result reports a successful revocation, and turns those results into errors if
+/// the backup fails.
 async fn hold_back(mut results: Results<'_>, backup: BoxFuture<'static, Result<(), String>>) {
-    // The repeated deletion of a user finds nothing.
+    // RESOURCE_NOT_FOUND is what the retry of a user's deletion returns, so it has to wait too.
     results.retain(|(code, _)| matches!(ErrorCode(**code), ErrorCode::NONE | ErrorCode::RESOURCE_NOT_FOUND));
     if results.is_empty() {
         return;

@@ -1,7 +1,7 @@
-//! Finds the handler of a request.
+//! Dispatches each request to its handler.
 //!
-//! Checks whether the client has authenticated, and the request's version. Anything invalid closes the
-//! connection, and the [`ClosingLog`] gets the reason.
+//! The router first checks that the client has authenticated and that the request's version is supported. An
+//! invalid request closes the connection, and the [`ClosingLog`] logs the reason.
 
 use std::{sync::Arc, time::Duration};
 
@@ -53,7 +53,8 @@ pub struct Router {
     meter: Arc<Meter>,
     unsupported_versions: Arc<Counter>,
     closing: Arc<ClosingLog>,
-    /// Tells the leaders, and whether the broker has stepped aside. `None` on the listeners of a controller.
+    /// Provides the partition leaders, and whether the broker has fenced itself. `None` on controller
+    /// listeners.
     replicas: Option<Arc<ReplicaManager>>,
 }
 
@@ -85,36 +86,38 @@ impl Router {
         }
     }
 
-    /// Warns if clients cannot use the addresses in `advertised.listeners`, because these lead to the
-    /// clients' own machines.
+    /// Enables the warning about loopback addresses in `advertised.listeners`, which lead remote clients to
+    /// their own machines.
     #[must_use]
     pub fn advertising(mut self, advertised: &[Endpoint]) -> Self {
         self.loopback = LoopbackListeners::among(advertised);
         self
     }
 
-    /// Closes the connections of clients while the broker of these replicas has stepped aside (ADR 0048).
-    /// Also closes those of clients that take it for another broker (ADR 0046).
+    /// Makes the router close client connections while the broker of these replicas is self-fenced (ADR
+    /// 0048), and the connections of clients that mistake it for another broker (ADR 0046).
     #[must_use]
     pub fn stepping_aside_with(self, replicas: Arc<ReplicaManager>) -> Self {
         Self { replicas: Some(replicas), ..self }
     }
 
-    /// Routes a request, unless the broker has stepped aside and refuses it.
+    /// Routes a request, unless the broker is self-fenced and does not serve it in that state.
     fn route_unless_aside(&self, session: &mut Session, frame: Bytes) -> Outcome {
         if !self.replicas.as_ref().is_some_and(|replicas| replicas.is_aside()) {
             return self.route(session, frame);
         }
         let key = header::peek(&frame).map_or(-1, |(key, ..)| key);
-        // The handler of ApiVersions learns the client's software.
+        // ApiVersions is always handled, because it reveals the client's software, which decides whether the
+        // client is served.
         if key == api::API_VERSIONS || aside::is_served(key, &session.client) {
             let outcome = self.route(session, frame);
             if aside::is_served(key, &session.client) {
                 return outcome;
             }
         }
-        // This concerns all clients alike, and the broker has logged the cause.
-        debug!("Closing the connection of {}: this broker is cut off from the cluster", session.peer);
+        // DEBUG is enough, because all clients are affected alike and the broker has already logged the
+        // cause.
+        debug!("Closing the connection of {}: this broker is isolated from the cluster", session.peer);
         ottla_net::reset_own_connection();
         Outcome::Close
     }
@@ -131,10 +134,10 @@ impl Router {
         Outcome::Close
     }
 
-    /// True if the frame belongs to the authentication of a listener with SASL.
+    /// True if the frame is part of a SASL authentication.
     ///
     /// # Errors
-    /// The client should have authenticated again.
+    /// The session has expired without the client re-authenticating.
     fn authenticates(&self, session: &mut Session, frame: &[u8]) -> Result<bool, String> {
         let stage = session.stage();
         let Some(sasl) = &mut session.sasl else { return Ok(false) };
@@ -147,14 +150,14 @@ impl Router {
                 let restarts = key() == api::SASL_HANDSHAKE && sasl.restart(now);
                 if !restarts && sasl.is_expired(now) {
                     session.logins.expired.add(1);
-                    return Err("the session has expired, and the client has not authenticated again".into());
+                    return Err("the session has expired, and the client has not re-authenticated".into());
                 }
                 Ok(restarts)
             }
         }
     }
 
-    /// True if the client has the permission of a node.
+    /// True if the client has ClusterAction on the cluster, as nodes do.
     fn is_node(&self, session: &Session) -> bool {
         let principal = session.principal.as_ref().unwrap_or(&self.anonymous);
         let host = session.peer.ip();
@@ -199,7 +202,7 @@ impl Router {
         self.serve(session, entry, head, body, frame_bytes)
     }
 
-    /// Calls the handler of a request, and counts the time of its response.
+    /// Calls the handler of a request, and records its latency.
     fn serve(
         &self,
         session: &mut Session,
@@ -222,7 +225,8 @@ impl Router {
         let client = || self.meter.client(&mut session.quotas, &principal, client_id, &session.client);
         let metered = entry.has_quotas.then(client).flatten();
         if metered.is_none() {
-            // The time for sending the response does not count either.
+            // Without this, the time for sending the response would be charged to the previous request's
+            // quotas.
             session.quotas = None;
         }
         let ctx = RequestContext {
@@ -324,7 +328,8 @@ impl FrameService for Router {
         session.client.stays_open(self.clock.ticks())
     }
 
-    // The fetch of a dead consumer would acquire records, and use up their deliveries.
+    // A pending ShareFetch of a dead consumer would otherwise acquire records and use up their delivery
+    // attempts.
     fn ends_with_peer(&self, session: &Session) -> bool {
         session.is_querying || session.client.has_at_close(Purpose::ShareSessions)
     }
@@ -333,7 +338,8 @@ impl FrameService for Router {
         if session.sasl.as_ref().is_some_and(|sasl| sasl.reads_files()) {
             return Work::Login;
         }
-        // Frames of a login are small, and invalid ones are refused without a look at their bodies.
+        // Authentication frames are small, and invalid frames are rejected without decoding their bodies, so
+        // both are quick.
         let head = if session.stage() == Stage::Requests { header::peek(frame).ok() } else { None };
         if head.is_some_and(|(key, version, _)| old_create_topics::is_old(key, version)) {
             return Work::Large;
@@ -342,7 +348,8 @@ impl FrameService for Router {
             |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
         let Some(entry) = head.and_then(served) else { return Work::Quick };
         match entry.work(frame) {
-            // Without an authorizer, every client counts as a node. But nodes never produce.
+            // Without an authorizer, every client counts as a node. Produce is excluded because nodes never
+            // produce.
             Work::Large if entry.served.key != api::PRODUCE && self.is_node(session) => Work::Cluster,
             work => work,
         }
@@ -350,7 +357,7 @@ impl FrameService for Router {
 
     fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
         if session.is_at_wrong_broker() {
-            let reason = "the client takes this broker for another one. Check advertised.listeners, the \
+            let reason = "the client mistakes this broker for another one. Check advertised.listeners, the \
                           client's DNS, and proxies";
             return self.refuse(session, &frame, reason);
         }

@@ -24,10 +24,10 @@ use crate::{
 /// The acknowledgements of a request, or the reason why those of a partition are malformed.
 pub(crate) type Acknowledgements = BTreeMap<TopicPartitionId, Result<Vec<Acknowledgement>, ErrorCode>>;
 
-/// The results of acknowledgements, some of which are not stored yet.
+/// The results of applying acknowledgements, some of which may not be persisted yet.
 pub(crate) struct Applied(Vec<(TopicPartitionId, Result<Option<Stored>, ApiError>)>);
 
-/// The parts of the broker that both APIs use.
+/// The broker components that both APIs use.
 #[derive(Clone)]
 pub(crate) struct ShareParts {
     pub(crate) deliveries: Arc<Deliveries>,
@@ -39,7 +39,8 @@ impl ShareParts {
         Self { deliveries: services.deliveries.clone(), image: services.image.clone() }
     }
 
-    /// Returns the member of a request, if the client may read as its group.
+    /// Returns the member that sent a request, after checking that the client has Read permission on its
+    /// group.
     pub(crate) fn member(
         &self,
         ctx: &RequestContext,
@@ -61,7 +62,8 @@ impl ShareParts {
         Ok(Member { group: group.into(), id: id.into() })
     }
 
-    /// Applies the acknowledgements of each partition, or refuses all of that partition.
+    /// Applies the acknowledgements of each partition. If a partition has an error, none of its
+    /// acknowledgements are applied.
     pub(crate) fn apply(
         &self,
         member: &Member,
@@ -81,7 +83,7 @@ impl ShareParts {
         Applied(applied.collect())
     }
 
-    /// Returns the time for which a live member of a group holds its records, in milliseconds.
+    /// Returns how long a live member of the group keeps its acquisition locks, in milliseconds.
     pub(crate) fn lock_ms(&self, member: &Member) -> i32 {
         let settings = self.deliveries.settings(&member.group);
         settings.lock_ms.max(settings.max_lock_ms)
@@ -124,7 +126,8 @@ macro_rules! acknowledgements {
 }
 pub(crate) use acknowledgements;
 
-/// Adds the acknowledgements of one entry of a request. A partition must not have two entries with some.
+/// Adds the acknowledgements of one request entry. It is an error if two entries for the same partition both
+/// have acknowledgements.
 pub(crate) fn add_entry(
     all: &mut Acknowledgements,
     partition: TopicPartitionId,
@@ -137,7 +140,7 @@ pub(crate) fn add_entry(
     }
 }
 
-/// Tells which partitions a client may read. Asks the authorizer once for each topic.
+/// Checks which partitions a client may read, calling the authorizer once per topic.
 pub(crate) struct Readable<'a> {
     ctx: &'a RequestContext,
     image: Arc<Image>,

@@ -25,12 +25,13 @@ impl SigningKeys {
         self.current.store(Arc::new(keys));
     }
 
-    /// Returns after a client has sent a token whose key is missing. The provider may have new keys.
+    /// Waits until a client has sent a token with an unknown signing key, which suggests that the provider
+    /// has new keys.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
-    /// Reports a token whose key is missing.
+    /// Reports a token with an unknown signing key.
     pub(crate) fn want(&self) {
         self.wanted.notify_one();
     }

@@ -1,5 +1,5 @@
-//! The APIs of a broker's listeners, one line each. ApiVersions and `docs/API-SUPPORT.md` are derived from
-//! here.
+//! The dispatch table of a broker's listeners, with one line per API. ApiVersions and `docs/API-SUPPORT.md`
+//! are derived from it.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -44,17 +44,18 @@ use crate::{
     wrong_broker::{Refusals, is_refusal},
 };
 
-/// Bytes of the memory budget for each entry of a request, such as a topic or a partition. A decoded entry
-/// and its answer take a few hundred bytes. A request with more entries closes its connection.
+/// A request may have one entry, such as a topic or a partition, for this many bytes of the memory budget. A
+/// request with more entries closes its connection. A decoded entry and its part of the response take a few
+/// hundred bytes.
 const BUDGET_PER_ENTRY: usize = 2 << 10;
 
-/// The parts of a broker that handlers use.
+/// The components of a broker that handlers use.
 pub struct Services {
     /// Id of this broker.
     pub node_id: NodeId,
     /// Id of the cluster.
     pub cluster_id: Arc<str>,
-    /// The configuration at start.
+    /// The configuration at startup.
     pub config: Arc<BrokerConfig>,
     /// Every configured value with its source.
     pub settings: Arc<Settings>,
@@ -90,19 +91,20 @@ pub struct Services {
     pub deleted_topics: Arc<DeletedTopics>,
     /// Counters of the node.
     pub metrics: Arc<Metrics>,
-    /// Metrics that clients push. `None` if no page shows them; clients then find no API to push them.
+    /// Metrics that clients push. `None` if no page exposes them, in which case the telemetry APIs are not
+    /// advertised.
     pub telemetry: Option<Arc<Telemetry>>,
-    /// Checks key stores before dynamic values refer to them.
+    /// Validates key stores before a dynamic setting refers to them.
     pub check_files: CheckFiles,
     /// Levels of this process's loggers.
     pub loggers: Loggers,
     /// Waits for the backup of ACLs and users. `None` without backups.
     pub confirm_backup: Option<ConfirmBackup>,
-    /// Collects facts for the console.
+    /// Collects this node's reports for the console.
     pub reporter: crate::Reporter,
     /// Answers the queries about mirrors.
     pub mirrors: crate::MirrorQueries,
-    /// Tells this node's clock, and the peers that it cannot reach.
+    /// Reports this node's clock and the peers that it cannot reach.
     pub network_watch: Arc<ottla_membership::network::NetworkWatch>,
 }
 
@@ -154,7 +156,7 @@ pub struct Entry {
     pub(crate) metrics: Arc<ApiMetrics>,
     /// True if quotas apply to the API.
     pub(crate) has_quotas: bool,
-    /// Maximum number of entries in a request, apart from Kafka's limits.
+    /// Maximum number of entries in a request. It applies in addition to Kafka's limits.
     max_entries: u32,
 }
 
@@ -289,7 +291,7 @@ pub fn table(services: &Services) -> Table {
     table
 }
 
-/// Ottla's own APIs, which ApiVersions lists only to Ottla.
+/// Ottla's private APIs, which ApiVersions advertises only to Ottla's own clients.
 fn private_lines() -> Vec<Line<Services>> {
     vec![
         line(|s| ottla_act_as::OttlaActAs {
@@ -308,8 +310,8 @@ fn private_lines() -> Vec<Line<Services>> {
     ]
 }
 
-/// True if the broker serves an API. Without a page for client metrics, clients find no API to push them.
-/// Kafka does the same without a metrics reporter for them.
+/// True if the broker serves an API. The telemetry APIs are off if no page exposes client metrics, just as
+/// they are in Kafka without a metrics reporter for them.
 fn is_on(services: &Services, key: i16) -> bool {
     services.telemetry.is_some() || !matches!(key, api::GET_TELEMETRY_SUBSCRIPTIONS | api::PUSH_TELEMETRY)
 }

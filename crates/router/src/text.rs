@@ -11,7 +11,7 @@ use ottla_types::{ApiError, ErrorCode};
 pub(crate) const MALFORMED: &str = "This most likely occurs because of a request being malformed by the client library \
     or the message was sent to an incompatible broker. See the broker logs for more details.";
 
-/// The reason for closing a connection if an ACL or a filter of ACLs has a code of 0.
+/// The reason for closing a connection if an ACL or an ACL filter contains the enum value 0 (UNKNOWN).
 pub(crate) const UNKNOWN_ACL_CODE: &str =
     "a resource type, pattern type, operation or permission type is UNKNOWN (0)";
 
@@ -35,7 +35,8 @@ pub(crate) fn message(error: &ApiError) -> Option<StrBytes> {
     error.message.as_deref().map(wire_cut)
 }
 
-/// Returns an error's message, or else Kafka's text for its code. The APIs of share offsets always have one.
+/// Returns an error's message, or else Kafka's default text for its code. The share group offset APIs always
+/// send a message.
 pub(crate) fn explanation(error: &ApiError) -> Option<StrBytes> {
     let text = match error.code {
         _ if error.message.is_some() => return message(error),
@@ -57,12 +58,12 @@ pub(crate) fn explanation(error: &ApiError) -> Option<StrBytes> {
     Some(StrBytes::from_static_str(text))
 }
 
-/// Returns as much of a text as a string of a response can hold. Texts that quote a request may be longer.
+/// Truncates a text to the maximum length of a protocol string. Messages that quote a request can exceed it.
 pub(crate) fn wire_cut(text: &str) -> StrBytes {
     wire(cut(text, i16::MAX as usize))
 }
 
-/// Returns the start of a text, with at most `max_bytes`.
+/// Truncates a text to at most `max_bytes`, at a character boundary.
 pub(crate) fn cut(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }

@@ -16,7 +16,7 @@ use crate::{
     controllers::Forwarded,
 };
 
-/// Time in responses that refuse a client.
+/// The timestamp in a response that rejects the client.
 pub(crate) const NO_TIME: i64 = -1;
 
 /// A request that changes delegation tokens.
@@ -24,10 +24,10 @@ pub(crate) trait TokenRequest: ControllerRequest<Response: IntoFrame> {
     /// The supported versions.
     const SUPPORTED: RangeInclusive<i16>;
 
-    /// Returns the response for a client that must not send the request.
+    /// Returns the response for a client that is not allowed to send the request.
     fn refuse_client(&self, client: &Principal, code: ErrorCode) -> Self::Response;
 
-    /// Returns the reason why the request is refused before the controller gets it.
+    /// Returns an error if the request must be rejected before it reaches the controller.
     fn problem(&self, _: &RequestContext) -> Option<ErrorCode> {
         None
     }
@@ -38,7 +38,7 @@ pub(crate) trait TokenRequest: ControllerRequest<Response: IntoFrame> {
     }
 }
 
-/// Refuses the request if the client must not send it.
+/// Returns an error response if the client is not allowed to send the request.
 fn check<R: TokenRequest>(ctx: &RequestContext, request: &R) -> Option<Reply<R::Response>> {
     let code = match may_use_tokens(ctx) {
         true => request.problem(ctx)?,
@@ -109,7 +109,8 @@ where
     }
 }
 
-/// True if the client has proven who it is, and not by a token. Other clients must not use tokens.
+/// True if the client has authenticated by some means other than a delegation token. Only such clients may
+/// use the token APIs.
 pub(crate) fn may_use_tokens(ctx: &RequestContext) -> bool {
     let is_known = match ctx.protocol {
         Some(SecurityProtocol::Plaintext) => false,

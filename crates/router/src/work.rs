@@ -8,17 +8,19 @@ use ottla_codec::{
 };
 use ottla_net::Work;
 
-/// Maximum number of entries, such as topics and partitions, in a request that a worker serves itself.
+/// Maximum number of entries, such as topics and partitions, in a request that is served directly on a Tokio
+/// worker thread.
 pub(crate) const FEW_ENTRIES: u32 = 256;
 /// Maximum length in bytes of a string in such a request.
 const SHORT_STRING: u32 = 1024;
 
-/// The frame of a request, with a version that is served.
+/// The undecoded frame of a request whose version is supported.
 #[derive(Clone, Copy)]
 pub struct RawRequest<'a>(pub(crate) &'a Bytes);
 
 impl RawRequest<'_> {
-    /// Returns the work of a request if each entry costs little, whatever the state of the node is.
+    /// Classifies a request by its number of entries. Use this only if each entry is cheap regardless of the
+    /// node's state.
     pub(crate) fn work_by_entries(self, few: u32) -> Work {
         if self.0.len() <= few as usize || self.is_small(few) { Work::Quick } else { Work::Large }
     }
@@ -30,7 +32,8 @@ impl RawRequest<'_> {
         Some((ottla_codec::decode(head.key, head.version, &mut body).ok()?, head.version))
     }
 
-    /// True if the request is valid, and has few entries and only short strings. Stops at the first excess.
+    /// True if the request is valid, and has few entries and only short strings. The scan stops as soon as a
+    /// limit is exceeded.
     fn is_small(self, few: u32) -> bool {
         let limits = Limits {
             max_elements: few,

@@ -1,8 +1,9 @@
-//! Notices a client that takes this broker for another one (ADR 0046).
+//! Detects a client that keeps sending requests to the wrong broker (ADR 0046).
 //!
-//! An outdated address can lead a client here. After each refusal, the metadata names the broker that the
-//! client believes to have reached. So the client never connects again, unless this broker closes the
-//! connection.
+//! A stale address can lead a client to this broker while it believes that it has reached another one. Each
+//! error makes the client refresh its metadata, but the metadata points to the broker that the client thinks
+//! it is already connected to, so it never reconnects. This broker therefore closes the connection if the
+//! errors persist.
 
 mod roles;
 mod streak;
@@ -19,12 +20,12 @@ use parking_lot::Mutex;
 use crate::erased::AnyResponse;
 use streak::Streak;
 
-/// True if this error code sends a client to another broker.
+/// True if this error code redirects a client to another broker.
 pub(crate) fn is_refusal(code: i16) -> bool {
     matches!(ErrorCode(code), ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_COORDINATOR)
 }
 
-/// The refusals on one connection.
+/// Tracks the errors on one connection that redirect the client to another broker.
 pub(crate) struct Refusals {
     replicas: Arc<ReplicaManager>,
     clock: Arc<dyn Clock>,
@@ -37,7 +38,7 @@ impl Refusals {
         Arc::new(Self { replicas, clock, streak: Mutex::default(), are_lasting: AtomicBool::new(false) })
     }
 
-    /// Counts a response that has the refusal `code`.
+    /// Records a response that contains the redirecting error `code`.
     #[cold]
     pub(crate) fn count(&self, code: ErrorCode, response: &dyn AnyResponse) {
         let image = self.replicas.image();
@@ -50,7 +51,7 @@ impl Refusals {
         }
     }
 
-    /// True if the client has insisted for so long that it needs a new connection.
+    /// True if the errors have persisted for so long that the client needs a new connection.
     pub(crate) fn are_lasting(&self) -> bool {
         self.are_lasting.load(Ordering::Relaxed)
     }

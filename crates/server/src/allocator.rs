@@ -1,11 +1,13 @@
 //! Limits the arenas of the C library's allocator (docs/adr/0053).
 //!
-//! glibc spreads threads over eight arenas per processor. An arena keeps freed memory for its own threads. So
-//! each arena can grow to the size of the whole budget, one after the other.
+//! glibc spreads threads over up to eight arenas per processor, and an arena keeps freed memory for its own
+//! threads. Over time, each arena can therefore grow to the size of the whole memory budget, so a node with a
+//! small budget must use fewer arenas.
 
-/// Bytes of the budget for each arena. With fewer arenas, more threads share the lock of one.
+/// Bytes of memory budget needed per arena. The cost of fewer arenas is that more threads contend for the
+/// lock of each.
 const PER_ARENA: usize = 256 << 20;
-/// Number of arenas for each processor that glibc allows by itself.
+/// glibc's default limit on arenas per processor.
 const PER_PROCESSOR: usize = 8;
 
 /// Lowers the number of arenas to what a budget of `bytes` allows.

@@ -1,8 +1,10 @@
-//! Applies a new metadata image on this node: first to the replicas, then to the coordinators, then for the
-//! handlers. So a handler that sees a topic in the image also finds its replicas.
+//! Applies each new metadata image on this node: first to the replicas, then to the coordinators, and only
+//! then publishes it to the request handlers. A handler that sees a topic in the image therefore also finds
+//! its replicas.
 //!
-//! That work waits for disks and locks. So a broker has a thread for it, which the quorum and the feed never
-//! wait for. The thread skips the images that arrive while it works, except the newest (ADR 0052).
+//! Applying an image can block on disks and locks, and neither the quorum nor the metadata fetcher may wait
+//! for that, so a broker does it on a dedicated thread. If several images arrive while the thread is busy, it
+//! applies only the newest (ADR 0052).
 
 mod replicas;
 
@@ -28,13 +30,13 @@ use crate::{
     coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id, settings, storage_tool::joining,
 };
 
-/// Longest sleep of the thread. Each new image ends the sleep.
+/// Longest sleep of the apply thread. Each new image wakes it early.
 const SLEEP: Duration = Duration::from_secs(3_600);
 
-/// Parts of a broker that follow the image.
+/// The components of a broker to which images are applied.
 pub(crate) type Followers = (Arc<ReplicaManager>, BrokerCoordinators);
 
-/// Applies images in their order.
+/// Applies metadata images in order.
 pub(crate) struct Applier {
     /// `None` on a node without the broker role.
     followers: Option<Followers>,
@@ -44,31 +46,31 @@ pub(crate) struct Applier {
     pub(crate) deleted_topics: Arc<DeletedTopics>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    /// `None` if everybody may do everything.
+    /// `None` if authorization is disabled.
     pub(crate) authorizer: Option<Arc<AuthorizerCell>>,
     pub(crate) quotas: Arc<Quotas>,
     /// The quorum waits for this lock, so its holder must not wait for a disk.
     gate: Mutex<Gate>,
     /// Applies the images of a broker.
     thread: Worker,
-    /// The latest image, applied or not. A controller uses it, because it must not wait for the broker in its
-    /// process.
+    /// The latest image, whether or not it has been applied. The controller uses this one, because it must
+    /// not wait for a broker in the same process.
     pub(crate) newest: Arc<ImageCell>,
-    /// Identifies this start of the process in the registration of its controller.
+    /// Identifies this run of the process in the controller's registration.
     pub(crate) incarnation: Uuid,
 }
 
 #[derive(Default)]
 struct Gate {
-    /// True once images are applied.
+    /// True once images may be applied.
     open: bool,
-    /// True once this node's settings are known to fit the restored cluster.
+    /// True once this node's settings have passed the check against those of the restored cluster.
     is_compared: bool,
     /// Tells whether the authorizer may use the ACLs of the images.
     completeness: Completeness,
     /// The ACLs that the authorizer has.
     acls: Option<Arc<BTreeMap<Uuid, AccessControlEntryRecord>>>,
-    /// The records that the quotas were read from.
+    /// The records from which the current quotas were built.
     quotas: Arc<BTreeMap<(QuotaEntity, String), ClientQuotaRecord>>,
 }
 
@@ -100,13 +102,13 @@ impl Applier {
         })
     }
 
-    /// Watches the configuration of this node, with its dynamic values (KIP-226).
+    /// Watches the configuration of this node, including its dynamic configs (KIP-226).
     pub(crate) fn config(&self) -> watch::Receiver<Arc<BrokerConfig>> {
         self.config.subscribe()
     }
 
-    /// Accepts a new image without waiting for a disk. New ACLs and quotas take effect
-    /// at once, because a controller needs them before the broker in this process is registered.
+    /// Accepts a new image without blocking on disk I/O. New ACLs and quotas take effect immediately, because
+    /// a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut gate = self.gate.lock();
         if !gate.is_compared && restored::AT.is_set(image.configs.broker_default()) {
@@ -122,7 +124,8 @@ impl Applier {
             gate.quotas = quotas.clone();
         }
         if gate.open {
-            // Counted for each image. Across skipped ones, a clean election can look unclean.
+            // Count here, where no image is skipped. Across skipped images, a clean election can look
+            // unclean.
             let changed = TopicsDelta::between(&self.newest.load(), &image).changed;
             self.metrics
                 .unclean_elections
@@ -141,11 +144,11 @@ impl Applier {
     }
 
     /// Applies the latest image and all later ones. Call this only after [`registers`](Self::registers) has
-    /// returned. An older image shows the cluster before this broker's restart. With such an image, the
-    /// broker would delete the logs of newer topics, and lead partitions that have another leader now.
+    /// returned, because an older image shows the cluster before this broker's restart. With such an image,
+    /// the broker would delete the logs of newer topics, and lead partitions that now have another leader.
     ///
     /// # Errors
-    /// The system refuses the thread for the later images.
+    /// The thread that applies later images cannot be spawned.
     pub(crate) fn open(self: &Arc<Self>) -> io::Result<()> {
         self.caught_up();
         self.gate.lock().open = true;
@@ -161,20 +164,20 @@ impl Applier {
         })
     }
 
-    /// Ends the thread, and waits for it. Later images are not applied.
+    /// Stops and joins the apply thread. Later images are not applied.
     pub(crate) fn stop(&self) {
         self.thread.stop();
     }
 
-    /// Reports that the latest image has all records that were committed before this start. The authorizer
-    /// then uses its ACLs.
+    /// Records that the latest image contains everything that was committed before this process started, so
+    /// that the authorizer can begin to use its ACLs.
     pub(crate) fn caught_up(&self) {
         let mut gate = self.gate.lock();
         gate.completeness.caught_up();
         self.update_acls(&mut gate, &self.newest.get());
     }
 
-    /// True if the image has the registration of this node's controller from this start.
+    /// True if the image contains the controller registration of this run of the process.
     fn is_registered_controller(&self, image: &Image) -> bool {
         let own = image.controllers.get(&self.config.borrow().node_id);
         own.is_some_and(|own| own.incarnation_id == self.incarnation)
@@ -202,10 +205,10 @@ impl Applier {
             }
             coordinators.apply_image(image);
         }
-        // Add the names before the image is published. A handler that does not find a topic id in the image
-        // looks for the name in `deleted_topics`.
+        // The names of deleted topics must be added before the image is published, because a handler that
+        // does not find a topic id in the image looks for the name in `deleted_topics`.
         let delta = TopicsDelta::between(&self.cell.load(), image);
-        // The first image after a start has the replicas that the broker had before.
+        // Log nothing for the first image after startup, whose replicas the broker already had.
         if self.followers.is_some()
             && self.cell.load().position.offset >= 0
             && let Some(line) = replicas::describe(config.node_id, &delta)
@@ -225,7 +228,7 @@ impl Applier {
             }
             self.config.send_replace(config);
         }
-        // This comes last, because it releases the response to the change.
+        // This comes last, because publishing releases the response to the request that made the change.
         self.cell.publish(image.clone());
     }
 }
@@ -239,17 +242,18 @@ fn authorizer(config: &BrokerConfig) -> Option<Arc<AuthorizerCell>> {
     authorizer.is_enabled.then(|| Arc::new(AuthorizerCell::from_pointee(Authorizer::not_ready(options))))
 }
 
-/// True if the image contains the registration with this epoch, or a later state: the broker may have been
-/// registered again or removed since. The epoch is the offset of the registration. With some of Kafka's
-/// controllers, it is only near that offset.
+/// True if the image contains the registration with this epoch, or a later state in which the broker has been
+/// registered again or removed. The epoch is the offset of the registration record, although with some of
+/// Kafka's controllers it is only close to that offset.
 fn has_registration(image: &Image, broker: NodeId, epoch: i64) -> bool {
     image.position.offset >= epoch && image.broker(broker).is_none_or(|known| known.epoch >= epoch)
 }
 
-/// Counts the partitions whose new leader was neither in sync nor eligible before.
+/// Counts the partitions whose new leader was previously in neither the ISR nor the ELR.
 fn unclean_elections(before: &Topic, topic: &Topic) -> u64 {
     let is_unclean = |(old, new): &(&Arc<Partition>, &Arc<Partition>)| {
-        // The last new replica of a reassignment joins the in-sync set and may lead, in one change.
+        // At the end of a reassignment, one change can add the last new replica to the ISR and make it the
+        // leader. That election is clean.
         let is_moved =
             old.replicas != new.replicas && new.leader_recovery_state == LeaderRecoveryState::Recovered;
         new.has_leader() && !old.is_in_sync(new.leader) && !old.elr.contains(&new.leader) && !is_moved

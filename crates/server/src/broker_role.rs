@@ -1,5 +1,7 @@
-//! The broker's part of a node: replicas, group coordinators, and the listeners for clients and other
-//! brokers.
+//! The broker role of a node: replicas, coordinators, and the listeners for clients and other brokers.
+//!
+//! Startup has three stages: [`BrokerParts::load`] recovers the logs, [`BrokerRole::join`] registers the
+//! broker and waits until it is unfenced, and [`BrokerRole::serve`] accepts clients.
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,8 +44,8 @@ use crate::{
     replication, schema_registry, settings,
 };
 
-/// Longest time to wait until the controller knows the log dirs of all replicas. After this time, the broker
-/// asks the controller to unfence it anyway.
+/// Longest wait until the controller knows the log directories of all replicas. After this time, the broker
+/// asks to be unfenced anyway.
 const DIRS_ASSIGNED: Duration = Duration::from_secs(2);
 
 /// Replicas and coordinators, before the broker is registered.
@@ -64,7 +66,7 @@ impl BrokerParts {
         let offline_dirs = dirs.offline.clone();
         let metrics = metrics.clone();
         let options = ReplicaOptions { offline_dirs, metrics, ..ReplicaOptions::of(config.clone()) };
-        // The dirs were opened before the dynamic values were known.
+        // The log directories were opened before the dynamic configs were known.
         let threads = config.dirs.recovery_threads.unwrap_or(0);
         dirs.all.iter().for_each(|dir| dir.set_recovery_threads(threads));
         let replicas =
@@ -79,7 +81,7 @@ pub(crate) struct BrokerRole {
     parts: BrokerParts,
     registration: Registration,
     bound: Vec<Bound>,
-    /// The addresses that the controller knows.
+    /// The endpoints that are registered with the controller.
     advertised: Vec<Endpoint>,
     /// `None` unless tiered storage is on.
     tiering: Option<Arc<Tiering>>,
@@ -91,9 +93,9 @@ pub(crate) struct Serving {
     listeners: OpenListeners,
     /// Services that stop before the controlled shutdown.
     services: Vec<Task>,
-    /// Runs during the controlled shutdown, because clients are still served.
+    /// Keeps running during the controlled shutdown, because clients are still served then.
     neighbours: Task,
-    /// Runs during the controlled shutdown, too.
+    /// Also keeps running during the controlled shutdown.
     pub(crate) registry: SchemaRegistry,
     _connections: Connections,
 }
@@ -127,11 +129,12 @@ impl BrokerRole {
             tiering.doubt_untiered(&applier.newest.get()).await;
         }
         applier.open().context("Starting the thread that applies the metadata")?;
-        // Clients must not see the certificates of the configuration file if dynamic values name others.
+        // Update TLS before serving, because clients must not see the certificates of the configuration file
+        // if dynamic configs override them.
         let current = applier.config().borrow().clone();
         security.update(current).await;
-        // The controller must know the replicas' dirs before the broker is unfenced. Otherwise it could not
-        // make a replica that was offline a leader again.
+        // The controller must know the replicas' log directories before the broker is unfenced. Otherwise it
+        // could not re-elect a replica that was offline.
         let _ = tokio::time::timeout(DIRS_ASSIGNED, parts.replicas.dirs_assigned()).await;
         registration.unfence().await;
         Ok(Self { parts, registration, bound, advertised, tiering })
@@ -151,7 +154,7 @@ impl BrokerRole {
             DirWatch::new(replicas.clone(), &config, &settings, absolute(&config.dirs.metadata_log_dir));
         let between = config.listeners.to_brokers.as_str();
         let neighbours = neighbours::start(config.node_id, between, node.peers(), &node.health);
-        // Without the HTTP server, no page shows the metrics of clients.
+        // Client metrics are only exposed over HTTP, so they are not collected without the HTTP server.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
             Telemetry::new(max_bytes, random())
@@ -246,7 +249,8 @@ impl BrokerRole {
         Serving { role: self, listeners, services, neighbours, registry, _connections: connections }
     }
 
-    /// Starts the balancer, as a client of this listener. It waits for `ottla.balance.enable`.
+    /// Starts the balancer, which connects to brokers through `listener`. It is idle until
+    /// `ottla.balance.enable` is set.
     fn start_balancer(&self, node: &NodeParts, controller: &ActiveController, listener: &str) -> Task {
         let replicas = self.parts.replicas.clone();
         ottla_balancer_manager::start(BalancerParts {
@@ -262,7 +266,7 @@ impl BrokerRole {
         })
     }
 
-    /// Starts the copies of other clusters. They wait for the first mirror.
+    /// Starts cluster mirroring, which is idle until the first mirror is created.
     fn start_mirrors(
         &self,
         node: &NodeParts,
@@ -317,7 +321,7 @@ impl BrokerRole {
     }
 }
 
-/// Starts tiered storage if it is on. The replicas must not have an image yet.
+/// Starts tiered storage if it is enabled. Must be called before the replicas get their first image.
 fn start_tiering(
     node: &NodeParts,
     replicas: &Arc<ReplicaManager>,
@@ -325,14 +329,15 @@ fn start_tiering(
 ) -> Result<Option<Arc<Tiering>>> {
     let NodeParts { config, image, clock, .. } = node;
     let Some(store) = &config.remote.store else { return Ok(None) };
-    // This broker has only the credentials for the inter-broker listener. They do not fit another protocol.
+    // This broker only has credentials for the inter-broker listener, so it cannot use a listener with a
+    // different security protocol.
     let between = config.listeners.to_brokers.as_str();
     let fits = |name: &&str| config.listeners.protocol(name) == config.listeners.protocol(between);
     let listener = config.remote.metadata_listener.as_deref().filter(fits).unwrap_or(between);
     if let Some(ignored) = config.remote.metadata_listener.as_deref().filter(|name| *name != listener) {
         tracing::warn!(
             "remote.log.metadata.manager.listener.name={ignored} is ignored, and {between} is used. \
-             Remove the key, or name a listener with the security protocol of {between}"
+             Remove the setting, or name a listener with the security protocol of {between}"
         );
     }
     let parts = TieringParts {

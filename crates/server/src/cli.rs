@@ -30,13 +30,13 @@ pub use storage::{CheckArgs, FormatArgs, Quorum, RestoreArgs, SalvageArgs, Stora
 
 const ENVIRONMENT: &str = "\
 Environment:
-  KAFKA_*           Keys that override the file: KAFKA_LOG_DIRS=/data sets log.dirs
+  KAFKA_*           Settings that override the file: KAFKA_LOG_DIRS=/data sets log.dirs
   CLUSTER_ID        The id for --auto-format. The only voter of a cluster needs none
   OTTLA_LOG         Log levels, for example info,ottla_raft=debug
   OTTLA_LOG_FORMAT  Format of log lines: text (the default) or json";
 
 /// A broker that speaks Kafka's protocol.
-/// Without a file it is a cluster of one node: clients on port 9092, data in ./data.
+/// Without a configuration file, runs a single-node cluster: clients on port 9092, data in ./data.
 #[derive(Debug, PartialEq, Eq, Parser)]
 #[command(name = "ottla", version, verbatim_doc_comment, after_help = ENVIRONMENT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
@@ -59,12 +59,12 @@ pub enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// Lists, brings back and purges topics in the bucket of tiered storage
+    /// Lists, undeletes and purges topics in the tiered storage bucket
     Remote(RemoteArgs),
     /// Prepares log directories, as kafka-storage.sh does
     #[command(subcommand, alias = "kafka-storage")]
     Storage(Storage),
-    /// Lists the included tools of Kafka. Run one by a link of its name, or as: ottla kafka-topics
+    /// Lists the included Kafka tools. Run one through a symlink with its name, or as: ottla kafka-topics
     Tools,
     /// Prints the version
     Version,
@@ -76,7 +76,7 @@ pub struct ServeArgs {
     /// Kafka's configuration file
     #[arg(value_name = "SERVER.PROPERTIES")]
     pub file: Option<PathBuf>,
-    /// Sets one key, over the file and the environment; may be repeated
+    /// Overrides one setting of the file and the environment; may be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub overrides: Vec<String>,
     /// Formats new log directories (the default without a file)
@@ -85,19 +85,19 @@ pub struct ServeArgs {
     /// Checks the configuration and exits
     #[arg(long, default_value_if("try_bucket", "true", "true"))]
     pub check_config: bool,
-    /// Like --check-config, but also reads the log directories. Changes nothing, so Kafka may run
+    /// Like --check-config, but also reads the log directories. Read-only, so Kafka may keep running
     #[arg(long, conflicts_with_all = ["try_bucket", "print_config"])]
     pub check_data: bool,
     /// Like --check-config, but also writes, reads and deletes an object in the bucket
     #[arg(long)]
     pub try_bucket: bool,
-    /// Prints the values of all keys and exits
+    /// Prints the values of all settings and exits
     #[arg(long)]
     pub print_config: bool,
 }
 
 impl ServeArgs {
-    /// True if log directories are formatted at the start if necessary.
+    /// True if unformatted log directories are formatted at startup.
     pub fn formats_at_start(&self) -> bool {
         self.auto_format || self.file.is_none()
     }
@@ -111,7 +111,7 @@ fn key_and_value(text: &str) -> Result<String, &'static str> {
 /// storage tool.
 ///
 /// # Errors
-/// The first wrong argument, or the text that `--help` or `--version` asks for.
+/// The first invalid argument, or the output of `--help` or `--version`.
 pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let program = args.first().and_then(|program| Path::new(program).file_name()?.to_str());
     if matches!(program, Some("kafka-storage" | "kafka-storage.sh")) {
@@ -122,7 +122,7 @@ pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     }
     Cli::try_parse_from(args).map_err(|error| {
         match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
-            // clap calls any word after the file a subcommand.
+            // clap reports any word after the file as a subcommand, which would be misleading.
             (ErrorKind::ArgumentConflict, Some(word)) => Cli::command()
                 .error(ErrorKind::UnknownArgument, format!("unexpected argument '{word}' found")),
             _ => error,
@@ -130,17 +130,17 @@ pub fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
     })
 }
 
-/// Returns the error for a first argument that only looks like a command. clap would take it for the file.
-/// Included tools never reach this function.
+/// Returns an error if the first argument looks like a misspelled command or a Kafka tool that is not
+/// included, because clap would take it for the configuration file. Included tools never reach this function.
 fn unknown_command(word: &str) -> Option<String> {
     const COMMANDS: [&str; 7] = ["cluster", "remote", "storage", "kafka-storage", "tools", "help", "version"];
     if word.starts_with('-') || COMMANDS.contains(&word) || Path::new(word).is_file() {
         return None;
     }
     match closest(word, COMMANDS.into_iter().chain(TOOLS.iter().map(|tool| tool.name))) {
-        Some(meant) => Some(format!("'{word}' is no command and no file. Did you mean '{meant}'?")),
+        Some(meant) => Some(format!("'{word}' is not a command or a file. Did you mean '{meant}'?")),
         None => word.starts_with("kafka-").then(|| {
-            format!("{word} is not included. `ottla tools` lists the tools that are. Kafka's own work, too")
+            format!("{word} is not included. Use Kafka's own tool, or see `ottla tools` for those included")
         }),
     }
 }

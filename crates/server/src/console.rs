@@ -1,4 +1,4 @@
-//! Connects the console to the parts of this node.
+//! Connects the web console to the components of this node.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -26,10 +26,10 @@ use tokio::time::timeout;
 
 use crate::{node::NodeParts, random::random};
 
-/// Longest wait for the decisions of the active controller. Afterwards, the report has none.
+/// Longest wait for the active controller's decisions. After a timeout, the report omits them.
 const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the parts of the console, unless it is off. `bound` are the listeners of the broker.
+/// Returns the dependencies of the console, or `None` if it is disabled. `bound` are the broker's listeners.
 pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
     let NodeParts { config, image, applier, clock, security, exporter, cluster_id, .. } = node;
     let counts = exporter.add_source();
@@ -59,7 +59,7 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
     })
 }
 
-/// Starts the console, and the history that its charts show.
+/// Starts the console, and the recording of the metrics history that its charts show.
 pub(crate) async fn start(parts: ConsoleParts, exporter: &Arc<Exporter>) -> Option<Console> {
     // The console of another node shows this history, too.
     exporter.start_history();
@@ -75,7 +75,8 @@ fn reachable(mut bound: SocketAddr) -> SocketAddr {
     bound
 }
 
-/// Returns the source of this node's reports. With `controller`, they have the active controller's decisions.
+/// Returns the function that builds this node's reports. If `controller` is given, the reports include the
+/// active controller's decisions.
 pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveController>) -> Reporter {
     let exporter = exporter.clone();
     Arc::new(move |request, probes| {
@@ -96,7 +97,8 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
     })
 }
 
-/// Asks for the latest decisions. Holds those of this node.
+/// A query for the active controller's latest decisions. It carries this node's own decisions, which are the
+/// result if this node is the active controller.
 struct Decisions(Vec<Decision>);
 
 impl Question for Decisions {

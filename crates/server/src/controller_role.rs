@@ -1,5 +1,5 @@
-//! The controller's part of a node: the member of the quorum, and the controller's listeners. The listeners
-//! accept connections early during the start, because controllers need them to elect a leader.
+//! The controller role of a node: its quorum member and the controller listeners. The listeners accept
+//! connections early in startup, because the controllers need them to elect a leader.
 
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ impl ControllerRole {
     }
 }
 
-/// Returns the test whether this controller's metadata is newer than its start.
+/// Returns a function that tells whether this controller's metadata has caught up since startup.
 fn has_caught_up(node: &NodeParts, status: watch::Receiver<Status>) -> Box<dyn Fn() -> bool + Send + Sync> {
     let id = node.config.node_id;
     let incarnation = node.applier.incarnation;

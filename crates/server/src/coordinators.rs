@@ -1,4 +1,4 @@
-//! The coordinators of this broker, and its deliveries to share groups.
+//! The coordinators of this broker, and the delivery of records to share groups.
 
 use std::sync::Arc;
 
@@ -44,13 +44,13 @@ impl BrokerCoordinators {
         Self { all, deliveries, dead_letters }
     }
 
-    /// Follows the metadata. The replicas must have applied the same image before.
+    /// Applies a metadata image. The replicas must already have applied the same image.
     pub(crate) fn apply_image(&self, image: &Arc<Image>) {
         self.all.apply_image(image);
         self.deliveries.follow_metadata();
     }
 
-    /// Follows the broker's dynamic configuration.
+    /// Applies a change of the broker's dynamic configuration.
     pub(crate) fn reconfigure(&self, config: &BrokerConfig) {
         self.all.groups.reconfigure(settings::groups(config));
     }

@@ -1,6 +1,7 @@
 //! `ottla --check-data`: lists all reasons why this node would not start, or would not serve its records.
 //!
-//! Kafka may run on the directories. So the check takes no lock, writes nothing, and never opens a `LogDir`.
+//! Kafka may still be running on the directories, so the check takes no lock, writes nothing, and never opens
+//! a `LogDir`.
 
 use std::{path::Path, process::ExitCode, sync::Arc};
 
@@ -22,7 +23,8 @@ use crate::{
 mod damage;
 mod metadata;
 
-/// Keys that a broker with ZooKeeper lacks. Setting them by hand would be the wrong remedy.
+/// KRaft settings that a ZooKeeper-mode broker lacks. They are not reported as missing for such a broker,
+/// because the remedy is a migration, not setting them by hand.
 const KEYS_OF_KRAFT: [&str; 3] = ["process.roles", "node.id", "controller.listener.names"];
 
 const MIGRATE: &str = "\"Move from a cluster with ZooKeeper\" in docs/migration.md";
@@ -36,14 +38,15 @@ const OLD_CLIENTS: &str = "NOTE Like Kafka 4, Ottla lacks the request versions o
 struct Findings {
     /// Reasons not to start Ottla here.
     errors: Vec<String>,
-    /// Differences that do not stop the start.
+    /// Differences that do not prevent startup.
     warnings: Vec<String>,
     /// True if the data is from Kafka 3, whose clients may be too old.
     is_from_kafka_3: bool,
 }
 
 impl Findings {
-    /// Returns the value, or notes the error. Two checks may find the same one.
+    /// Returns the value, or records the error. Duplicates are skipped, because two checks may find the same
+    /// error.
     fn note<T>(&mut self, result: Result<T, impl ToString>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
@@ -86,12 +89,12 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
     let mut text = if is_from_kafka_3 { OLD_CLIENTS.to_owned() } else { String::new() };
     text.extend(warnings.iter().map(|warning| format!("WARN {warning}\n")));
     text.extend(errors.iter().map(|error| format!("ERROR {error}\n")));
-    let verdict = if errors.is_empty() { "Nothing stands in the way." } else { "Correct the errors first." };
+    let verdict = if errors.is_empty() { "The node is ready to start." } else { "Correct the errors first." };
     let counts = format!("Logs checked: {logs}. Warnings: {}. Errors: {}.", warnings.len(), errors.len());
     ottla_tools::print(&format!("{text}{counts} {verdict}\n"), "", u8::from(!errors.is_empty()))
 }
 
-/// Returns the errors of the configuration, after those about ZooKeeper.
+/// Returns the configuration errors, beginning with any about ZooKeeper.
 fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
     let filled = |key| loaded.settings.get(key).filter(|setting| !setting.text.trim().is_empty());
     let migration = filled("zookeeper.metadata.migration.enable");
@@ -112,7 +115,7 @@ fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
     lines
 }
 
-/// Looks for damage and old message formats in all logs. Returns the number of logs.
+/// Checks all logs for corruption and old message formats. Returns the number of logs.
 fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     let mut logs = Vec::new();
     for dir in config.dirs.log_dirs.iter().map(Path::new) {
@@ -143,7 +146,8 @@ fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     logs.len()
 }
 
-/// Adds damage to `errors`. Returns the position of the newest segment that has a message of an old format.
+/// Reads a log and adds any corruption to `errors`. Returns the index of the newest segment that contains a
+/// message in an old format.
 fn read_log(
     segments: &[SegmentFile],
     bar: &ProgressBar,

@@ -1,5 +1,6 @@
-//! Dynamic values of this node in its copy of the metadata log (KIP-226). The listeners need them at the
-//! start, before a controller answers.
+//! Reads this node's dynamic configs (KIP-226) from its local copy of the metadata log, because the listeners
+//! need them at startup, before any controller can be reached. Also reports dynamic configs that are
+//! unsupported, outdated or without effect.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,14 +11,15 @@ use ottla_metadata::{Configs, Image, ResourceType};
 use ottla_raft::{MetadataLog as _, RaftError, SegmentLog, checkpoint};
 use tracing::{error, warn};
 
-/// Returns the configuration with the dynamic values that `log` has for this node.
+/// Returns the static configuration `fixed` with the dynamic configs that `log` has for this node.
 ///
-/// The last records of the log may not be committed. If the controllers replace them, this node follows
-/// later.
+/// The last records of the log may be uncommitted. If the controllers replace them, this node picks up the
+/// change later.
 pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     let mut configs = Configs::default();
     if let Err(fault) = read(log, &mut configs) {
-        // The code that applies the log repairs it or explains the damage.
+        // A warning is enough, because the code that replays the log later repairs it or reports the
+        // corruption.
         warn!(
             "Some dynamic values take effect late, because the metadata log cannot be read: {}",
             fault.problem()
@@ -33,19 +35,21 @@ pub(crate) fn apply(fixed: &BrokerConfig, log: &SegmentLog) -> BrokerConfig {
     config
 }
 
-/// Refuses metadata with values that only Kafka can obey, such as plug-ins. A broker without tiered storage
-/// also refuses tiered topics. A controller serves no records, and accepts them.
+/// Rejects metadata with configs that only Kafka can honor, such as plug-ins. A broker without tiered storage
+/// also rejects tiered topics, whereas a controller accepts them because it serves no records.
 ///
-/// `image` must have caught up with the controllers. An old copy could have a value that is deleted by now.
+/// `image` must have caught up with the controllers, because a stale image could contain a config that has
+/// since been deleted.
 pub(crate) fn check(config: &Arc<BrokerConfig>, image: &Image) -> Result<(), String> {
     refusals(config, image).into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Returns all reasons of [`check`], one line each.
+/// Returns all the reasons for which [`check`] fails, one line each.
 pub(crate) fn refusals(config: &Arc<BrokerConfig>, image: &Image) -> Vec<String> {
     let own = image.configs.broker(config.node_id);
     let defaults = image.configs.broker_default();
-    // A controller must start, so that an operator can correct a default.
+    // A controller ignores unusable cluster-wide defaults, because it must be able to start so that an
+    // operator can correct them.
     let inherited = defaults.iter().filter(|(name, _)| config.is_broker && !own.contains_key(*name));
     let unusable = own.iter().chain(inherited).filter_map(|(name, text)| check_placeholder(name, text).err());
     let current = config.reconfigure(defaults, own);
@@ -54,8 +58,8 @@ pub(crate) fn refusals(config: &Arc<BrokerConfig>, image: &Image) -> Vec<String>
     unusable.chain(inherited_refusals(&current.layers, topics)).collect()
 }
 
-/// Refuses a value that is valid only after Kafka has replaced its placeholder. Ignoring it could shorten the
-/// retention, or open a listener.
+/// Rejects a value that is valid only after Kafka has resolved its placeholder. Ignoring such a value could
+/// shorten the retention, or open a listener.
 fn check_placeholder(name: &str, text: &str) -> Result<(), String> {
     let is_invalid =
         table::find_broker(name).is_some_and(|key| key.is_dynamic() && Value::parse(key, text).is_err());
@@ -68,10 +72,11 @@ fn check_placeholder(name: &str, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Logs the topics that became tiered since the image `before`, if this broker has no store.
+/// Logs the topics that became tiered since the image `before`, if this broker has no remote storage.
 ///
-/// The broker goes on, so that no client can stop it with a topic. No record is hidden: its replicas ignore
-/// the local retention, and a follower that lacks remote records never gets in sync.
+/// The broker keeps running, because otherwise a client could stop it by making a topic tiered. No record is
+/// hidden as a result: the broker's replicas ignore the local retention, and a follower that lacks remote
+/// records never joins the ISR.
 pub(crate) fn report_missing_store(config: &BrokerConfig, before: &Image, image: &Image) {
     for problem in missing_store(config, before, image) {
         error!("{problem}");
@@ -90,7 +95,7 @@ fn missing_store(config: &BrokerConfig, before: &Image, image: &Image) -> Vec<St
     new.collect()
 }
 
-/// Logs the stored values that this version would refuse, unless the image `before` has them, too.
+/// Logs the stored configs that this version would reject, unless the image `before` already had them.
 pub(crate) fn report_outdated(before: &Image, image: &Image) {
     for line in outdated(before, image, 1) {
         warn!("{line}");
@@ -102,7 +107,7 @@ pub(crate) fn outdated(before: &Image, image: &Image, max_names: usize) -> Vec<S
     if Arc::ptr_eq(&before.configs, &image.configs) {
         return Vec::new();
     }
-    // Thousands of topics may have the same key, so they share a line.
+    // Thousands of topics may have the same problem with a config, so they share one line.
     let mut found: BTreeMap<(&str, String), Vec<String>> = BTreeMap::new();
     for (resource, values) in image.configs.iter() {
         let old = before.configs.get(resource);
@@ -110,7 +115,8 @@ pub(crate) fn outdated(before: &Image, image: &Image, max_names: usize) -> Vec<S
             continue;
         }
         for (key, text) in values.iter().filter(|(key, text)| old.get(*key) != Some(*text)) {
-            // Other unknown keys of brokers may belong to plug-ins.
+            // Of the unknown broker configs, only removed ones are reported, because the others may belong to
+            // plug-ins.
             let of_broker = |which| match table::removed(key) {
                 Some(reason) => Some(format!("it is ignored ({reason})")),
                 None => stored::broker_problem(key, text, which).map(str::to_owned),
@@ -140,21 +146,22 @@ pub(crate) fn outdated(before: &Image, image: &Image, max_names: usize) -> Vec<S
     lines
 }
 
-/// Returns a line for each dynamic value of `config` that has no effect, unless `before` has it, too.
+/// Returns a line for each dynamic config in `config` that has no effect, unless `before` already had it.
 pub(crate) fn without_effect(config: &BrokerConfig, before: &BrokerConfig) -> Vec<String> {
     let unfilled = config.layers.unfilled().iter().filter(|it| !before.layers.unfilled().contains(it));
     let unfilled = unfilled
         .map(|problem| format!("{problem}. Correct the dynamic value, or the source of its config provider"));
     let broken = config.broken.iter().filter(|rule| !before.broken.contains(rule)).map(|rule| {
         format!(
-            "The dynamic value of {} has no effect: {}. To mend it, {}",
+            "The dynamic value of {} has no effect: {}. To fix it, {}",
             rule.key, rule.problem, rule.remedy
         )
     });
     unfilled.chain(broken).collect()
 }
 
-/// Logs the broken rules and open listeners of `config`, unless `before` has them, too.
+/// Logs the dynamic configs without effect and the warnings about open listeners in `config`, unless `before`
+/// already had them.
 pub(crate) fn report(config: &BrokerConfig, before: &BrokerConfig) {
     for line in without_effect(config, before) {
         error!("{line}");
@@ -170,8 +177,9 @@ pub(crate) fn has_elr(image: &Image) -> bool {
     image.feature_level(ottla_metadata::feature::ELIGIBLE_LEADER_REPLICAS_VERSION) > 0
 }
 
-/// Warns if eligible leader replicas have lowered this broker's `min.insync.replicas`. As in Kafka, the
-/// controller's value then becomes the cluster's. The controller does not know the brokers' files.
+/// Warns if enabling eligible leader replicas has lowered this broker's `min.insync.replicas`. As in Kafka,
+/// the controller's value then becomes the cluster-wide one, and it can be lower because the controller does
+/// not know the brokers' configuration files.
 pub(crate) fn report_lower_minimum(config: &BrokerConfig, before: &BrokerConfig) {
     let old = before.topic_defaults.min_insync_replicas;
     let new = config.topic_defaults.min_insync_replicas;
@@ -290,7 +298,7 @@ mod tests {
         let config = apply(&fixed, &log);
         assert_eq!(config.topic_defaults.max_message_bytes, 2);
         assert_eq!(config.topic_defaults.retention_ms, 7);
-        // The file's map has no protocol for the listener C.
+        // The static `listener.security.protocol.map` has no protocol for listener C.
         assert_eq!(config.listeners, fixed.listeners);
         assert!(config.broken.iter().any(|rule| rule.problem.contains("listener C")), "{:?}", config.broken);
     }

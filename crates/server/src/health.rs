@@ -1,4 +1,4 @@
-//! Detects failures of the metadata quorum and the metadata feed.
+//! Detects failures of the metadata quorum and the metadata fetcher.
 
 use ottla_raft::Status;
 use tokio::sync::watch;
@@ -10,10 +10,10 @@ pub(crate) async fn quorum_fault(mut status: watch::Receiver<Status>) -> String 
     fault.unwrap_or_else(|| "the metadata quorum's thread ended".to_owned())
 }
 
-/// Waits until the metadata feed has stopped by itself. Returns the reason.
+/// Waits until the metadata fetcher has stopped on its own. Returns the reason.
 pub(crate) async fn feed_fault(mut fault: watch::Receiver<Option<String>>) -> String {
     let failed = fault.wait_for(Option::is_some).await.map(|fault| fault.clone());
-    failed.ok().flatten().unwrap_or_else(|| "the metadata feed's thread ended".to_owned())
+    failed.ok().flatten().unwrap_or_else(|| "the metadata fetcher's thread ended".to_owned())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Puts the node together: command line, logging, start and stop.
+//! Assembles the node from the other crates: command line, logging, startup and shutdown.
 //!
-//! - [`cli`], [`data_check`], [`storage_tool`], [`logging`]: input and output for people;
+//! - [`cli`], [`data_check`], [`storage_tool`], [`logging`]: what operators run and read;
 //! - [`memory`], [`open_files`]: the operating system's limits;
 //! - [`Server`]: starts, serves and stops a node.
 

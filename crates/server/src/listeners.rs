@@ -1,4 +1,4 @@
-//! Binds the configured listeners, and translates their limits.
+//! Binds the configured listeners, and derives their socket and connection limits from the configuration.
 
 mod changes;
 
@@ -30,11 +30,11 @@ pub(crate) struct AllBound {
     pub(crate) controller: Vec<Bound>,
 }
 
-/// Binds all listeners. `fixed` is the configuration without dynamic values.
+/// Binds all listeners. `fixed` is the static configuration, without dynamic configs.
 ///
-/// The controller's listeners have their fixed addresses, as in Kafka. If a dynamic address of the broker
-/// cannot be bound, logs the reason and uses the fixed one. A listener that only dynamic values define is
-/// left out then.
+/// As in Kafka, controller listeners always use their static addresses. If a dynamically configured address
+/// of a broker listener cannot be bound, this logs the reason and falls back to the static address, or skips
+/// the listener if it has none.
 pub(crate) async fn bind(
     config: &BrokerConfig,
     fixed: &BrokerConfig,
@@ -87,7 +87,7 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
     let sockets = &config.sockets;
     let send_buffer = buffer_size(sockets.send_buffer_bytes);
     let receive_buffer = buffer_size(sockets.receive_buffer_bytes);
-    // The operator's choice of either size, including -1, replaces the limits of the budget.
+    // If the operator has set either size, even to -1, the buffer limits from the memory budget do not apply.
     let is_default = [sockets.send_buffer_bytes, sockets.receive_buffer_bytes] == [DEFAULT_BUFFER; 2];
     let idle = u64::try_from(config.connections.connections_max_idle_ms);
     Limits {
@@ -104,37 +104,38 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
     }
 }
 
-/// Returns the limits of the controller's listeners. A small budget must not refuse raft's batches.
+/// Returns the limits of the controller listeners. The maximum request size must fit Raft's batches, even
+/// with a small memory budget.
 pub(crate) fn controller_limits(config: &BrokerConfig) -> Limits {
     let limits = limits(config);
     let needed = config.sockets.wanted_request_max_bytes.min(2 * ottla_raft::MAX_BATCH_BYTES);
     Limits { request_max_bytes: limits.request_max_bytes.max(needed), ..limits }
 }
 
-/// Returns the size of a socket's buffer, or `None` if the kernel chooses it for each connection. This is
-/// faster than a fixed size, so it also replaces Kafka's default of 100 KiB.
+/// Returns the size of a socket buffer, or `None` to let the kernel tune it for each connection. Autotuning
+/// is faster than a fixed size, so it also replaces Kafka's default of 100 KiB.
 fn buffer_size(configured: i32) -> Option<usize> {
     usize::try_from(configured).ok().filter(|bytes| *bytes != DEFAULT_BUFFER as usize)
 }
 
-/// Returns the maximum number of connections that wait to be accepted. Replaces Kafka's default of 50 by the
-/// kernel's maximum. When all clients of a cluster reconnect at once, 50 places are full after a millisecond.
-/// Refused clients retry only after a second.
+/// Returns the listen backlog. Kafka's default of 50 is replaced by the kernel's maximum, because when all
+/// clients of a cluster reconnect at once, 50 slots fill within a millisecond, and the clients that do not
+/// fit retry only after a second.
 fn backlog(configured: i32) -> u32 {
     // The kernel limits this value to `net.core.somaxconn`.
     if configured == 50 { u16::MAX.into() } else { configured.unsigned_abs() }
 }
 
-/// Limits the connections of this process by `max.connection*` and by quotas of addresses, also when these
-/// change.
+/// Limits the connections of this process according to `max.connection*` and the per-IP quotas, and keeps the
+/// limits up to date when those change.
 pub(crate) struct Connections {
     pub(crate) admission: Arc<Admission>,
     _following: Task,
 }
 
 impl Connections {
-    /// Applies the limits of the current configuration, and follows its changes. They are those of the
-    /// controller's listeners, or of the broker's.
+    /// Applies the limits of the current configuration and follows its changes. `of_controller` selects the
+    /// controller listeners instead of the broker's.
     pub(crate) async fn follow(
         mut configs: watch::Receiver<Arc<BrokerConfig>>,
         image: &Arc<ImageCell>,
@@ -186,7 +187,7 @@ impl Connections {
                     quotas = image.security.quotas.clone();
                     let now = read(&configs.borrow_and_update(), &image);
                     if now != configured {
-                        info!("Changed the limits of connections to {now:?}");
+                        info!("Changed the connection limits to {now:?}");
                         admission.limit(limits(&now).await);
                         configured = now;
                     }
@@ -209,7 +210,7 @@ struct Configurable {
     exempt: Option<Arc<str>>,
 }
 
-/// Returns the values of a key that are set with the prefix of a listener, `listener.name.NAME.`.
+/// Returns the per-listener values of a setting, which have the prefix `listener.name.NAME.`.
 fn of_listeners<T: FromStr>(layers: &Layers, listeners: &[Arc<str>], key: &str) -> HashMap<Arc<str>, T> {
     let limit = |name: &Arc<str>| {
         let text = layers.set_text(&format!("listener.name.{}.{key}", name.to_lowercase()))?;
@@ -218,7 +219,7 @@ fn of_listeners<T: FromStr>(layers: &Layers, listeners: &[Arc<str>], key: &str) 
     listeners.iter().filter_map(limit).collect()
 }
 
-/// Returns the quotas of client addresses (KIP-612).
+/// Returns the per-IP connection rate quotas (KIP-612).
 fn of_addresses(image: &Image) -> AcceptRates {
     let mut rates = AcceptRates::default();
     for ((entity, key), quota) in image.security.quotas.iter() {

@@ -1,4 +1,4 @@
-//! Opens the log dirs. `storage_tool` has already checked that they belong to this node.
+//! Opens the log directories. `storage_tool` has already checked that they belong to this node.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -11,13 +11,13 @@ use tracing::{error, warn};
 
 use crate::open_files;
 
-/// Log dirs of this node.
+/// The log directories of this node.
 pub(crate) struct OpenDirs {
-    /// Open log dirs, in the order of `log.dirs`.
+    /// The open log directories, in the order of `log.dirs`.
     pub(crate) all: Vec<LogDir>,
-    /// Paths of log dirs that could not be opened.
+    /// Paths of the log directories that could not be opened.
     pub(crate) offline: Vec<PathBuf>,
-    /// The log dir with the metadata log.
+    /// The directory that holds the metadata log.
     pub(crate) metadata: LogDir,
 }
 
@@ -26,20 +26,26 @@ impl OpenDirs {
         &self.metadata.meta().cluster_id
     }
 
-    /// Leaves the log dirs as they were, because the node does not start.
+    /// Restores the clean-shutdown markers when startup is aborted, so that the next startup needs no
+    /// recovery.
     pub(crate) fn give_back(&self) {
         let metadata =
             Some(&self.metadata).filter(|dir| self.all.iter().all(|other| other.path() != dir.path()));
         for dir in self.all.iter().chain(metadata) {
             if let Err(fault) = dir.restore_marker() {
-                warn!("The next start checks the logs in {}: {fault}", dir.path().display());
+                warn!(
+                    "Cannot restore the clean-shutdown marker in {}, so the next startup recovers its logs: \
+                     {fault}",
+                    dir.path().display()
+                );
             }
         }
     }
 }
 
-/// Opens all log dirs. As in Kafka, a dir that cannot be opened is offline as long as another one works. The
-/// start fails if the metadata's dir cannot be opened, or if another process uses a dir.
+/// Opens all log directories. As in Kafka, a directory that cannot be opened is marked offline as long as
+/// another one works. Startup fails if the metadata directory cannot be opened, or if another process uses a
+/// directory.
 pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metrics) -> Result<OpenDirs> {
     let options = DirOptions { flushes: metrics.log_flushes.clone(), ..options(config) };
     metrics.memory.add(MemoryPart::ReadAhead.name(), &options.read_ahead, ReadAhead::used);
@@ -69,8 +75,8 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
     Ok(OpenDirs { all, offline, metadata })
 }
 
-/// True if the error is not a disk failure: the dir is locked or too new, or this process is out of file
-/// descriptors.
+/// True if the error must abort startup because it is not a disk failure: the directory is locked or has too
+/// new a format, or this process is out of file descriptors.
 fn is_fatal(fault: &Fault) -> bool {
     matches!(fault, Fault::Locked { .. } | Fault::OtherFormat { .. } | Fault::UnknownFamily { .. })
         || fault.is_out_of_descriptors()

@@ -34,7 +34,7 @@ use tracing_subscriber::{
 
 use self::output::{Output, Priority};
 
-/// The loggers of this process. Exist after [`start`].
+/// The loggers of this process, set by [`start`].
 static CURRENT: OnceLock<Loggers> = OnceLock::new();
 
 /// Returns the loggers of this process, whose levels clients can change (KIP-412).
@@ -47,8 +47,8 @@ pub(crate) fn loggers() -> Loggers {
 /// INFO. `main` calls this once, before there are other threads, because it reads the local time zone.
 ///
 /// # Errors
-/// A wrong level or a wrong `OTTLA_LOG_FORMAT`. Logging then uses the default, and the caller prints the
-/// error. Without a thread for the output, there is no logging.
+/// An invalid level or `OTTLA_LOG_FORMAT`, in which case logging uses the default and the caller prints the
+/// error. If the output thread cannot be started, there is no logging at all.
 pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<(), String> {
     let (levels, problem) = match levels(environment) {
         Ok(levels) => (levels, None),
@@ -86,7 +86,7 @@ fn is_json(environment: &[(String, String)]) -> Result<bool, String> {
     match format.to_ascii_lowercase().as_str() {
         "" | "text" => Ok(false),
         "json" => Ok(true),
-        _ => Err(format!("environment variable OTTLA_LOG_FORMAT: '{format}' is no format. Use text or json")),
+        _ => Err(format!("environment variable OTTLA_LOG_FORMAT: '{format}' is not valid. Use text or json")),
     }
 }
 
@@ -281,7 +281,7 @@ impl Visit for Message<'_> {
     }
 }
 
-/// Escapes control characters, so that data of clients cannot forge log lines.
+/// Escapes control characters, so that text from clients cannot forge log lines.
 struct OneLine<'a>(&'a mut String);
 
 impl fmt::Write for OneLine<'_> {

@@ -14,7 +14,7 @@ use ottla_types::{Clock, SystemClock};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use tracing::{error, info, warn};
 
-/// Longest wait for queued log lines at the end. Afterwards they are lost.
+/// Longest wait at exit for queued log lines. Lines that are still unwritten then are lost.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
@@ -23,8 +23,8 @@ fn main() -> ExitCode {
     code
 }
 
-/// Returns the version and the commit. `scripts/build` sets the variable for release builds. Read it nowhere
-/// else, or each commit compiles a library again.
+/// Returns the version and the commit. `scripts/build` sets `OTTLA_COMMIT` for release builds. Do not read
+/// that variable anywhere else, because every commit would then recompile a library.
 fn build() -> Build {
     Build::new(env!("CARGO_PKG_VERSION"), option_env!("OTTLA_COMMIT"))
 }
@@ -38,7 +38,7 @@ fn run_command() -> ExitCode {
     }
     let cli = match cli::parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
-        // Kafka's scripts exit with 1 after wrong arguments, too.
+        // Kafka's scripts also exit with 1 after invalid arguments.
         Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 1),
         Err(asked) if asked.kind() == ErrorKind::DisplayVersion => return show_version(),
         Err(help) => return print(&help.to_string(), "", 0),
@@ -99,7 +99,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
     if let Err(problem) = loaded.broker.memory.check() {
         return refuse(problem);
     }
-    // Checked before anything is formatted, so that a refused start changes nothing on disk.
+    // Check before anything is formatted, so that a failed check changes nothing on disk.
     if let Err(problem) = cli::check_security(&loaded, environment, &clock, !args.check_config) {
         return refuse(problem);
     }

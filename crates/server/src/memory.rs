@@ -9,20 +9,21 @@ use ottla_records::compression;
 use ottla_tiered_manager::Tiering;
 use tokio::{runtime::Builder, sync::watch};
 
-/// Bytes of the budget for each worker. A node with less memory leaves processors unused.
+/// Bytes of budget needed per Tokio worker. A node with too little memory leaves processors unused.
 const PER_WORKER: usize = 32 << 20;
-/// Bytes of the budget for each thread that may wait for a disk. Further work waits for a thread.
+/// Bytes of budget needed per blocking thread. When all these threads are busy, further work is queued.
 const PER_THREAD: usize = 512 << 10;
-/// Bytes of the budget for each connection. Further clients wait in the listen queue.
+/// Bytes of budget needed per connection. Clients beyond the limit wait in the listen queue.
 const PER_CONNECTION: usize = 48 << 10;
-/// Bytes of the part for connections for each of the first connections. Kafka's default is 200 KiB.
+/// Socket buffer size in bytes for as many connections as fit into the memory pool for connections. Later
+/// connections may get smaller buffers. Kafka's default is 200 KiB.
 const PER_FIRST_SOCKET: usize = 256 << 10;
-/// Number of small receive buffers that would fill the budget.
+/// The budget is divided by this number to get the size of those smaller receive buffers.
 const SMALL_SOCKETS: usize = 4096;
-/// Budget in bytes from which the kernel chooses all socket buffers.
+/// Budget in bytes at and above which the kernel chooses the size of all socket buffers.
 const ROOMY: usize = 2 << 30;
 
-/// The owners of pools of free buffers.
+/// The components that keep a pool of reusable buffers.
 #[derive(Clone, Copy)]
 pub(crate) enum Pool {
     Broker,
@@ -30,7 +31,8 @@ pub(crate) enum Pool {
     Controller,
 }
 
-/// Limits allocator, decompression and workers. Call it before the first thread starts.
+/// Limits the allocator's arenas, the memory for decompression and the number of workers. Call it before the
+/// first thread starts.
 pub fn limit_process(budget: &MemoryBudget, runtime: &mut Builder) {
     crate::allocator::limit_arenas(budget.total.bytes);
     compression::set_memory_limit(budget.of(MemoryPart::Decompression));
@@ -40,17 +42,18 @@ pub fn limit_process(budget: &MemoryBudget, runtime: &mut Builder) {
     }
 }
 
-/// Returns the maximum number of threads beside the workers.
+/// Returns the maximum number of blocking threads, in addition to the workers.
 pub fn max_threads(budget: &MemoryBudget) -> usize {
     budget.total.bytes / PER_THREAD
 }
 
-/// Returns the maximum number of connections of the broker, and of the controller.
+/// Returns the maximum number of connections. It applies to the broker and the controller separately.
 pub(crate) fn max_connections(budget: &MemoryBudget) -> usize {
     budget.total.bytes / PER_CONNECTION
 }
 
-/// Returns the rule for socket buffers. `None` if there is enough memory.
+/// Returns the socket buffer sizes for a small budget. `None` if there is enough memory to leave them to the
+/// kernel.
 pub(crate) fn crowding(budget: &MemoryBudget) -> Option<Crowding> {
     (budget.total.bytes < ROOMY).then(|| Crowding {
         connections: budget.of(MemoryPart::Connections) / PER_FIRST_SOCKET,
@@ -79,9 +82,9 @@ pub(crate) fn report_tiering(used: &MemoryUse, tiering: &Arc<Tiering>) {
     });
 }
 
-/// Shows the limits of the parts, and their use.
+/// Exports the limit and the usage of each memory pool as metrics.
 pub(crate) struct BudgetMetrics {
-    /// Dynamic values can change parts.
+    /// Watched because dynamic configs can resize the pools.
     configs: watch::Receiver<Arc<BrokerConfig>>,
     metrics: Arc<Metrics>,
 }
@@ -102,16 +105,17 @@ impl Source for BudgetMetrics {
         let label = |part: MemoryPart| Labels::new(&[("part", &part.name())]);
         text.gauge("ottla_memory_budget_bytes", "Memory budget of the process").value(budget.total.bytes);
         let mut parts: Vec<_> = budget.parts().collect();
-        // A broker without a registry has a copy of the schemas while it checks records.
+        // A broker without a schema registry has no pool for schemas, but still caches them while it
+        // validates records.
         let schemas = (MemoryPart::Schemas, budget.of(MemoryPart::Schemas));
         if !parts.contains(&schemas) && self.metrics.memory.of(schemas.0.name()).is_some_and(|it| it > 0) {
             parts.push(schemas);
         }
-        let mut limits = text.gauge("ottla_memory_limit_bytes", "Limit of a part of the memory budget");
+        let mut limits = text.gauge("ottla_memory_limit_bytes", "Limit of a pool of the memory budget");
         for &(part, bytes) in &parts {
             limits.sample(&label(part), bytes);
         }
-        let mut used = text.gauge("ottla_memory_used_bytes", "Use of a part of the memory budget");
+        let mut used = text.gauge("ottla_memory_used_bytes", "Usage of a pool of the memory budget");
         for (part, _) in parts {
             if let Some(bytes) = self.metrics.memory.of(part.name()) {
                 used.sample(&label(part), bytes);

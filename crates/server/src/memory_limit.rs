@@ -7,7 +7,7 @@ use std::{
 
 use ottla_config::{MemoryLimit, MemoryOrigin};
 
-/// Files with a limit in the directory of a cgroup: two of version 2, and one of version 1.
+/// The files in a cgroup's directory that hold a memory limit: two for cgroup v2, and one for v1.
 const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// Returns the lowest limit that applies to this process.
@@ -15,14 +15,15 @@ pub(crate) fn find() -> MemoryLimit {
     lowest(&|path| fs::read_to_string(path).unwrap_or_default())
 }
 
-/// `read` returns the text of a file, which is empty if the file is missing.
+/// Returns the lowest of the machine's memory and all cgroup limits. `read` returns the text of a file, or an
+/// empty string if the file is missing.
 fn lowest(read: &dyn Fn(&Path) -> String) -> MemoryLimit {
     let machine = number_after(&read(Path::new("/proc/meminfo")), "MemTotal:");
     let machine = machine.map(|kib| MemoryLimit { bytes: kib << 10, origin: MemoryOrigin::Machine });
     let mut limits = Vec::new();
     for dir in cgroup_dirs(&read(Path::new("/proc/self/cgroup")), &read(Path::new("/proc/self/mountinfo"))) {
         limits.extend(LIMIT_FILES.iter().filter_map(|file| number_after(&read(&dir.join(file)), "")));
-        // Version 1 also tells the limit of ancestors that a container cannot see.
+        // cgroup v1 also reports the limit of ancestors that a container cannot see.
         limits.extend(number_after(&read(&dir.join("memory.stat")), "hierarchical_memory_limit "));
     }
     let cgroups = limits.into_iter().map(|bytes| MemoryLimit { bytes, origin: MemoryOrigin::Cgroup });

@@ -15,7 +15,7 @@ use ottla_storage::{LogReader, Part as Stored, ReadError};
 use ottla_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
 
-/// A log that contains only committed records.
+/// A read-only view of the metadata log, which contains only committed records.
 pub(crate) struct MetadataView(pub(crate) Arc<LogReader>);
 
 impl MetadataLogView for MetadataView {

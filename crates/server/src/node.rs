@@ -1,4 +1,4 @@
-//! The parts of a node that its broker, its controller and its console share.
+//! The components of a node that its broker, controller and console share.
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ use crate::{
     settings,
 };
 
-/// The parts that exist before the node has any metadata.
+/// The components that exist before the node has any metadata.
 #[derive(Clone)]
 pub(crate) struct NodeParts {
     pub(crate) build: Build,
-    /// The configuration at the start. The applier has the current one.
+    /// The configuration at startup. The applier has the current one.
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) cluster_id: Arc<str>,
@@ -53,9 +53,11 @@ impl NodeParts {
         settings::peers(&self.config, &self.security.controllers, &self.network)
     }
 
-    /// Returns the wait for the backup of ACLs and users. A broker's listeners need the `controller`.
+    /// Returns a function that waits until a change of ACLs or users has been backed up. For a broker's
+    /// listeners, `controller` must be given.
     pub(crate) fn confirm_backup(&self, controller: Option<ActiveController>) -> Option<ConfirmBackup> {
-        // A controller answers before the broker in its process applies any image.
+        // A controller serves requests before the broker in its process applies any image, so it uses the
+        // newest one.
         let image = if controller.is_some() { &self.image } else { &self.applier.newest };
         let backup = Arc::new(AccessBackup::new(&self.config, &self.cluster_id, image, controller)?);
         Some(Arc::new(move |before| backup.clone().confirm(before)))
@@ -82,7 +84,7 @@ impl NodeParts {
         })
     }
 
-    /// Returns the gate of an HTTP listener.
+    /// Returns the gate of an HTTP listener, which decides which clients it serves, and as which users.
     pub(crate) fn gate(&self, site: Site, check: CheckPassword) -> Arc<Gate> {
         Gate::new(site, self.applier.config(), self.image.clone(), self.clock.clone(), check)
     }

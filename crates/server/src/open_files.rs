@@ -1,11 +1,12 @@
-//! Divides the files that this process may open between connections and logs.
+//! Divides the process's file descriptor limit between connections and logs.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{info, warn};
 
-/// Files that the process itself needs: listeners, pollers, log files, loading.
+/// File descriptors that the process itself needs: for listeners, pollers, log output and loading.
 const PROCESS: u64 = 100;
-/// Files that a log dir needs besides segments: its lock, its store, rewritten files, deletion.
+/// File descriptors that a log directory needs besides segments: for its lock, its index store, files being
+/// rewritten, and deletions.
 const PER_DIR: u64 = 50;
 
 /// Raises the soft limit on open files to the hard limit. The soft limit is low for programs that use
@@ -25,22 +26,22 @@ fn show(limit: Option<u64>) -> String {
     limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string())
 }
 
-/// Returns the maximum number of connections that leaves enough files for the logs. `None` if there is no
-/// limit.
+/// Returns the maximum number of connections that leaves enough file descriptors for the logs. `None` if
+/// there is no limit.
 pub(crate) fn for_connections() -> Option<usize> {
     getrlimit(Resource::Nofile)
         .current
         .map(|limit| usize::try_from(connections_of(limit)).unwrap_or(usize::MAX))
 }
 
-/// Returns the maximum number of open segment files for each of `dirs` log dirs.
+/// Returns the maximum number of open segment files for each of `dirs` log directories.
 pub(crate) fn for_segments(dirs: usize) -> usize {
     let left =
         getrlimit(Resource::Nofile).current.map_or(MAX_RESERVED, |limit| limit - connections_of(limit));
     usize::try_from(per_dir(left, dirs as u64)).unwrap_or(usize::MAX)
 }
 
-/// Maximum number of files that are reserved for the logs. More open files would only cost memory.
+/// Maximum number of file descriptors reserved for the logs. More open files would only cost memory.
 const MAX_RESERVED: u64 = 16_384;
 
 fn connections_of(limit: u64) -> u64 {

@@ -25,7 +25,7 @@ use crate::{log_dirs::OpenDirs, node::NodeParts, random::random, storage_tool::s
 
 pub(crate) mod initial_voters;
 
-/// Minimum time in milliseconds for which a connection between controllers may make no progress.
+/// Lower bound, in milliseconds, on the timeout for a stalled connection between controllers.
 const MIN_CONNECTION_TIMEOUT_MS: i64 = 1000;
 
 /// Opens this node's copy of the metadata log.
@@ -33,7 +33,7 @@ pub(crate) fn open_log(config: &BrokerConfig, dirs: &OpenDirs) -> Result<Segment
     SegmentLog::open(&dirs.metadata, log_config(config)).context("Opening the metadata log")
 }
 
-/// Starts the quorum's driver. The caller must be within the runtime. `config` has no dynamic values.
+/// Starts the quorum's driver. Must be called within the Tokio runtime. `config` is the static configuration.
 pub(crate) fn start(
     node: &NodeParts,
     config: &BrokerConfig,
@@ -145,8 +145,8 @@ fn election_ms(config: &BrokerConfig) -> i64 {
     (i64::from(config.quorum.election_timeout_ms) / 2).max(80)
 }
 
-/// Returns the longest silence of the leader before an election, in milliseconds. If the leader's process
-/// ends, the voters notice that at once.
+/// Returns how long the leader may be silent before voters start an election, in milliseconds. If the
+/// leader's process exits, they notice that immediately, without this timeout.
 fn fetch_timeout_ms(config: &BrokerConfig) -> i64 {
     config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms).into()
 }

@@ -10,7 +10,8 @@ pub(crate) fn random() -> Box<dyn FnMut() -> u64 + Send> {
     Box::new(move || rng.next_u64())
 }
 
-/// Returns a random id for this start of the process. Its version tells other nodes that this is not Kafka.
+/// Returns a random id for this run of the process. Its UUID version tells other nodes that this is Ottla and
+/// not Kafka.
 pub(crate) fn incarnation_id() -> Uuid {
     let mut random = random();
     uuid::Builder::from_custom_bytes(Uuid::from_u64_pair(random(), random()).into_bytes()).into_uuid()

@@ -59,7 +59,8 @@ async fn execute(
     }
 }
 
-/// Fails unless the cluster owns the bucket. Another cluster, such as a drill, lacks topics that are in use.
+/// Fails unless the cluster owns the bucket. Any other cluster, such as a restore test, may lack topics that
+/// the owner still uses, so they would look orphaned.
 async fn require_owner(bucket: &Bucket, client: &Client) -> Result<(), String> {
     let identity = identity(client).await?;
     read_claims(bucket).await?.generation_of(&identity).map(drop)

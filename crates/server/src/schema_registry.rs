@@ -1,4 +1,4 @@
-//! Connects the schema registry to the parts of this broker.
+//! Connects the schema registry to the components of this broker.
 
 use std::sync::Arc;
 
@@ -15,18 +15,19 @@ use tokio::net::TcpListener;
 
 use crate::{broker_role::BrokerParts, node::NodeParts, open_files};
 
-/// Maximum number of the registry's connections on any node. Each further one closes another.
+/// Upper bound on the registry's connections, whatever the budget. At the limit, each new connection closes
+/// an existing one.
 const MAX_CONNECTIONS: usize = 16_384;
-/// Bytes of the budget for each connection. It can hold a head, a small body and the buffers of TLS.
+/// Bytes of budget needed per connection: enough for the HTTP headers, a small body and the TLS buffers.
 const PER_CONNECTION: usize = 256 << 10;
 
-/// Returns the registry's limit of connections, if the budget has `memory` bytes and all connections of the
-/// process may have `files`.
+/// Returns the registry's connection limit, given a budget of `memory` bytes and `files` file descriptors for
+/// all connections of the process.
 fn max_connections(memory: usize, files: Option<usize>) -> usize {
     (memory / PER_CONNECTION).min(files.unwrap_or(usize::MAX) / 2).min(MAX_CONNECTIONS)
 }
 
-/// Returns the part of the connections' `files` that the registry leaves to the broker's listeners.
+/// Returns how many of the `files` descriptors for connections the registry leaves to the broker's listeners.
 pub(crate) fn files_left(memory: usize, files: usize) -> usize {
     files - max_connections(memory, Some(files))
 }
@@ -38,7 +39,7 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>> {
     listener.map(Some).with_context(|| format!("Cannot listen on ottla.schema.registry.address={address}"))
 }
 
-/// Starts the registry, and shows its metrics. Without a listener, it only checks the batches of producers.
+/// Starts the registry and exports its metrics. Without a listener, it only validates produced batches.
 pub(crate) fn start(
     node: &NodeParts,
     broker: &BrokerParts,
@@ -80,7 +81,8 @@ pub(crate) fn start(
     registry
 }
 
-/// Returns the registry's checks for Produce. The router does not depend on the crates of the schemas.
+/// Returns the registry's checks for Produce, as a trait object so that the router does not depend on the
+/// schema crates.
 pub(crate) fn checks(registry: &SchemaRegistry) -> Arc<dyn SchemaChecks> {
     Arc::new(Checks(registry.validator()))
 }

@@ -1,4 +1,5 @@
-//! TLS settings of the listeners, and protection of connections to other nodes.
+//! The TLS settings of this node's listeners, and the TLS and SASL settings of its connections to other
+//! nodes. Changed settings and certificate files are reloaded while the node runs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,16 +21,16 @@ use tracing::{error, info, warn};
 
 use crate::random::random;
 
-/// Time between two checks whether files with keys, certificates or lists have changed.
+/// Interval at which files with keys, certificates or revocation lists are checked for changes.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Settings for the protection of connections. A connection to another node uses the protocol of the listener
-/// that it goes to.
+/// The security settings of all connections. A connection to another node uses the security protocol of the
+/// listener that it connects to.
 #[derive(Clone)]
 pub(crate) struct Security {
-    /// For connections to the listener between brokers.
+    /// For connections to the inter-broker listener.
     pub(crate) brokers: Arc<PeerSecurity>,
-    /// For connections to the first of the controllers' listeners.
+    /// For connections to the first listener in `controller.listener.names`.
     pub(crate) controllers: Arc<PeerSecurity>,
     /// Keys that sign the OAuth tokens of clients.
     pub(crate) keys: Arc<SigningKeys>,
@@ -49,7 +50,7 @@ struct Secure {
     name: String,
     protocol: SecurityProtocol,
     tls: Arc<Tls>,
-    /// The problem of the newest settings. It is not logged again.
+    /// Why the newest settings were rejected. Kept so that the same problem is logged only once.
     refused: Mutex<Option<String>>,
 }
 
@@ -59,7 +60,8 @@ struct Wanted<'a> {
     protocol: SecurityProtocol,
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
     accepts: bool,
-    /// True if only the console of a controller connects to it. Unusable settings then stop nothing else.
+    /// True if only a controller's console connects to it, in which case unusable settings disable only that
+    /// connection.
     is_optional: bool,
 }
 
@@ -99,14 +101,14 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
 }
 
 impl Security {
-    /// Reads keys and certificates of all listeners with TLS. `fixed` is the configuration without dynamic
-    /// values.
+    /// Reads the keys and certificates of all TLS listeners. `fixed` is the static configuration, without
+    /// dynamic configs.
     ///
-    /// If a dynamic key store is unusable, logs the reason and uses the fixed one. A listener that only
-    /// dynamic values define is left out then.
+    /// If a dynamically configured key store is unusable, this logs the reason and falls back to the static
+    /// one. A listener that only dynamic configs define is skipped in that case.
     ///
     /// # Errors
-    /// The fixed key store is unusable, too, or other values are.
+    /// The static key store is unusable too, or other TLS settings are.
     pub(crate) fn new(
         config: &BrokerConfig,
         fixed: &BrokerConfig,
@@ -125,7 +127,7 @@ impl Security {
                 Ok(secure) => listeners.push(Arc::new(secure)),
                 Err(problem) if wanted.is_optional => {
                     warn!("The console of this controller cannot reach brokers: {problem}");
-                    // The password must not travel without TLS.
+                    // Drop the credentials, because the password must not be sent without TLS.
                     login = None;
                 }
                 Err(problem) if wanted.accepts && !is_fixed(name) => {
@@ -172,12 +174,12 @@ impl Security {
         Ok(())
     }
 
-    /// Uses changed settings and files for new connections, until the node stops.
+    /// Starts a task that reloads changed settings and files for new connections, until the node shuts down.
     pub(crate) fn follow(&self, mut configs: watch::Receiver<Arc<BrokerConfig>>, metrics: Arc<Metrics>) {
         let security = self.clone();
         security.listeners.measure(&metrics);
         Task::start("certificate-reload", async move {
-            // After an error, the sender is gone, because the node has stopped.
+            // An error means that the sender is gone, because the node has shut down.
             while !matches!(timeout(FILE_CHECK_INTERVAL, configs.changed()).await, Ok(Err(_))) {
                 let config = configs.borrow_and_update().clone();
                 security.update(config).await;
@@ -187,7 +189,7 @@ impl Security {
         .detach();
     }
 
-    /// Uses changed settings and files for new connections. Ends when they are in use.
+    /// Reloads changed settings and files. Returns once new connections use them.
     pub(crate) async fn update(&self, config: Arc<BrokerConfig>) {
         let logins =
             [(&self.brokers, &config.sasl.to_brokers), (&self.controllers, &config.sasl.to_controllers)];
@@ -246,14 +248,15 @@ impl Secure {
         Ok(Self { name: wanted.name.to_owned(), protocol: wanted.protocol, tls, refused: Mutex::default() })
     }
 
-    /// Reads the settings at the start. If a dynamic key store is unusable, uses the fixed one.
+    /// Reads the settings at startup. If a dynamically configured key store is unusable, falls back to the
+    /// static one.
     fn start(wanted: &Wanted<'_>, layers: &Layers, fixed: &Layers) -> Result<Self, TlsError> {
         let refused = match Self::new(wanted, layers) {
             Ok(secure) => return Ok(secure),
             Err(refused) => refused,
         };
         let settings = |layers: &Layers| layers.tls_config(wanted.name, wanted.protocol);
-        // Only the key store is replaced. Other values of the file could let more clients in.
+        // Fall back only for the key store, because other static settings could admit more clients.
         let TlsConfig { key_store, key, key_password, .. } = settings(fixed);
         let fallback = TlsConfig { key_store, key, key_password, ..settings(layers) };
         if fallback == settings(layers) {

@@ -1,9 +1,9 @@
-//! Starts a node in stages, serves, and stops in the reverse order.
+//! Starts a node in stages, serves, and shuts down in the reverse order.
 //!
 //! Each stage is a function that gets the results of the earlier ones. A node is a broker, a controller, or
-//! both in one process. A controller is a member of the metadata quorum. A node without that role follows the
-//! metadata with the feed. The broker sends its requests to the active controller through
-//! [`ActiveController`].
+//! both in one process. A controller is a member of the metadata quorum, while a node without that role
+//! follows the metadata log with the metadata fetcher. The broker sends its requests to the active controller
+//! through [`ActiveController`].
 
 use std::{pin::Pin, sync::Arc};
 
@@ -56,7 +56,7 @@ pub struct Server {
     /// `None` if the schema registry is off.
     registry_port: Option<TcpListener>,
     clock_rounds: Task,
-    /// Kept open and locked until the end.
+    /// Kept open and locked until shutdown is complete.
     dirs: OpenDirs,
 }
 
@@ -68,11 +68,11 @@ enum Metadata {
     Feed(Feed),
 }
 
-/// Ends when the process is asked to stop.
+/// A future that completes when the process is asked to shut down.
 pub(crate) type Stop<'a> = Pin<&'a mut dyn Future<Output = ()>>;
 
 impl Server {
-    /// Starts a node and serves until `stop` ends. From now on, every panic ends the process.
+    /// Starts a node and serves until `stop` completes. After this call, any panic aborts the process.
     ///
     /// The future is boxed, so that this crate compiles it. Otherwise, each program that awaits it would
     /// compile the whole node again.
@@ -94,13 +94,13 @@ impl Server {
         })
     }
 
-    /// Opens the log dirs, binds the listeners, recovers the logs, joins or finds the quorum, and registers
-    /// the broker. Clients have to wait for [`serve`](Self::serve). Other controllers are served at once.
-    /// Returns `None` if `stop` ends first.
+    /// Opens the log directories, binds the listeners, recovers the logs, joins or finds the quorum, and
+    /// registers the broker. Other controllers are served immediately, but clients have to wait for
+    /// [`serve`](Self::serve). Returns `None` if `stop` completes first.
     ///
     /// # Errors
-    /// The reason why the node cannot start, for the operator. Examples are a dir that is not formatted, a
-    /// used port, damaged files, and a cluster that refuses this node.
+    /// The reason why the node cannot start, worded for the operator. Examples are an unformatted directory,
+    /// a port that is in use, corrupt files, and a cluster that rejects this node.
     async fn start(
         loaded: &Loaded,
         build: Build,
@@ -189,7 +189,8 @@ impl Server {
                 Ok(Some(broker)) => server.broker = Some(broker),
                 not_joined => {
                     server.node.applier.stop();
-                    // The metadata threads need the runtime, which ends after this.
+                    // Stop the metadata threads now, because they need the runtime, which shuts down after
+                    // this.
                     if let Err(also) = server.metadata.stop().await {
                         warn!("{also:#}");
                     }
@@ -200,11 +201,12 @@ impl Server {
         Ok(Some(server))
     }
 
-    /// Serves until `stop` ends, then answers the requests in flight, flushes, and marks the log dirs clean.
-    /// Ends the process with exit code 1 if all log dirs or the metadata quorum have failed.
+    /// Serves until `stop` completes, then answers the requests in flight, flushes, and marks the log
+    /// directories clean. Exits the process with code 1 if all log directories or the metadata quorum have
+    /// failed.
     ///
     /// # Errors
-    /// A log could not be closed cleanly. The next start recovers it.
+    /// A log could not be closed cleanly. The next startup recovers it.
     async fn serve(self, stop: Stop<'_>) -> Result<()> {
         let Self { node, controller, metadata, broker, console, registry_port, clock_rounds, dirs } = self;
         let id = node.config.node_id;
@@ -222,7 +224,7 @@ impl Server {
         node.exporter.set_state(State::Running);
         info!("[KafkaRaftServer nodeId={id}] Kafka Server started");
         if node.settings.text("zookeeper.connect").is_some() {
-            // Test containers for Kafka with ZooKeeper wait for this line.
+            // Testcontainers modules for Kafka with ZooKeeper wait for this line.
             info!("[KafkaServer id={id}] started");
         }
         tokio::select! {
@@ -249,7 +251,7 @@ impl Server {
     }
 }
 
-/// Opens the port for metrics, and measures rates if a page shows them.
+/// Opens the metrics port, and starts measuring rates if the HTTP server or the console can show them.
 async fn start_exporter(config: &BrokerConfig, exporter: &Arc<Exporter>) {
     let http_address = config.http_address.as_deref().filter(|address| !address.is_empty());
     if let Some(address) = http_address {
@@ -260,8 +262,8 @@ async fn start_exporter(config: &BrokerConfig, exporter: &Arc<Exporter>) {
     }
 }
 
-/// Registers this controller. Its metadata is current afterwards, so a node without a broker checks its
-/// dynamic values then. A broker checks them when it joins.
+/// Registers this controller. Its metadata is up to date afterwards, so this is when a controller-only node
+/// checks its dynamic configs. A broker checks them when it joins.
 async fn register_controller(node: NodeParts, controller: ActiveController, endpoints: Vec<Endpoint>) {
     let NodeParts { config, image, applier, .. } = node;
     controller_registration::register(
@@ -291,14 +293,14 @@ impl Metadata {
     async fn stop(self) -> Result<()> {
         match self {
             Self::Quorum(role) => role.close().await,
-            Self::Feed(feed) => {
-                tokio::task::spawn_blocking(move || feed.stop()).await.context("Stopping the metadata feed")
-            }
+            Self::Feed(feed) => tokio::task::spawn_blocking(move || feed.stop())
+                .await
+                .context("Stopping the metadata fetcher"),
         }
     }
 }
 
-/// Starts the quorum or the feed. `bound` are the listeners of the controller.
+/// Starts the quorum member or the metadata fetcher. `bound` are the controller listeners.
 async fn start_metadata(
     node: &NodeParts,
     loaded: &Loaded,
@@ -336,8 +338,8 @@ async fn start_metadata(
     let view = MetadataView(log.reader());
     let (quorum, sender) = quorum::start(node, &loaded.broker, dirs, log)?;
     let mut status = quorum.handle.status();
-    // The active controller has all records. It must not wait for its registration, because a denied
-    // broker gives up.
+    // The active controller has all committed records, so its authorizer can use the ACLs right away. It must
+    // not wait for its own registration, because a broker that is denied in the meantime gives up.
     spawn_job(async move {
         if status.wait_for(|status| status.is_active).await.is_ok() {
             applier.caught_up();

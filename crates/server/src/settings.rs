@@ -1,4 +1,4 @@
-//! Translates the configuration for coordinators, quotas and connections.
+//! Converts the broker configuration into the options of coordinators, quotas and connections.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,10 +14,11 @@ use ottla_net::peer::{Network, PeerOptions, PeerSecurity};
 use ottla_security_core::quotas::{Quotas, Window};
 use ottla_types::{Backoff, millis};
 
-/// Kafka's default of `replica.socket.receive.buffer.bytes`. The kernel's faster choice replaces it.
+/// Kafka's default of `replica.socket.receive.buffer.bytes`. It is replaced by the kernel's autotuning, which
+/// is faster.
 const DEFAULT_RECEIVE_BUFFER: usize = 65_536;
 
-/// Returns the state of the clients' quotas at the start.
+/// Returns the initial state of the client quotas.
 pub(crate) fn quotas(config: &BrokerConfig) -> Quotas {
     let quotas = &config.quotas;
     let throttle_window =
@@ -25,7 +26,7 @@ pub(crate) fn quotas(config: &BrokerConfig) -> Quotas {
     Quotas::new(Window::new(quotas.samples, quotas.sample_seconds), throttle_window)
 }
 
-/// Returns limits and times of groups.
+/// Returns the limits and timeouts of groups.
 pub(crate) fn groups(config: &BrokerConfig) -> GroupsConfig {
     let groups = &config.groups;
     let offsets = &config.offsets;
@@ -87,7 +88,7 @@ fn modern_groups(limits: &ModernGroupLimits) -> ModernConfig {
     }
 }
 
-/// Returns the settings of the topics that are created at their first use.
+/// Returns the settings of the internal topics, which are created on first use.
 pub(crate) fn internal_topics(config: &BrokerConfig) -> Vec<InternalTopic> {
     let offsets = &config.offsets;
     let state = &config.transactions;
@@ -113,7 +114,8 @@ pub(crate) fn internal_topics(config: &BrokerConfig) -> Vec<InternalTopic> {
     ]
 }
 
-/// Returns the settings for connections to brokers or controllers. `security` belongs to their listener.
+/// Returns the options for connections to brokers or controllers. `security` must match the listener to
+/// connect to.
 pub(crate) fn peers(
     config: &BrokerConfig,
     security: &Arc<PeerSecurity>,
@@ -131,7 +133,8 @@ pub(crate) fn peers(
     }
 }
 
-/// Returns the settings for the connections of followers to their leaders. `peers` are those for brokers.
+/// Returns the options for connections from followers to their leaders, based on the inter-broker options
+/// `peers`.
 pub(crate) fn fetchers(config: &BrokerConfig, peers: PeerOptions) -> PeerOptions {
     let fetch = &config.replica_fetch;
     let usual = PeerOptions::default();
@@ -165,7 +168,8 @@ mod tests {
         load(&Inputs { overrides: &overrides, ..Inputs::default() }).expect("valid").broker
     }
 
-    /// Sends three requests to a node that never answers. Returns their seconds on the paused clock.
+    /// Sends three requests to a node that never responds. Returns how many seconds each took on the paused
+    /// clock.
     async fn waits(options: PeerOptions) -> Vec<u64> {
         let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let peer = Peer::new("127.0.0.1", silent.local_addr().expect("bound").port(), options);

@@ -1,5 +1,5 @@
-//! Loads the keys that sign OAuth tokens (`sasl.oauthbearer.jwks.endpoint.url`), and loads them again from
-//! time to time, because identity providers replace their keys.
+//! Loads the keys that sign OAuth tokens (`sasl.oauthbearer.jwks.endpoint.url`), and reloads them
+//! periodically because identity providers rotate their keys.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,11 +17,11 @@ use tracing::{info, warn};
 
 /// Interval at which files are read again.
 const FILE_INTERVAL: Duration = Duration::from_secs(10);
-/// Minimum time between two requests to an identity provider because of unknown keys. Otherwise, clients with
-/// invalid tokens could cause many requests.
+/// Minimum time between two reloads that are triggered by tokens with unknown keys. Otherwise, clients with
+/// invalid tokens could flood the identity provider with requests.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A document with keys.
+/// A JWKS document and its reload schedule.
 struct Document {
     source: KeySource,
     /// Time of the last attempt to read it.
@@ -29,7 +29,7 @@ struct Document {
     /// Time of the next attempt.
     due: Instant,
     failures: u32,
-    /// The problem of the last attempt. It is logged once.
+    /// The error of the last attempt, kept so that it is logged only once.
     problem: Option<String>,
 }
 
@@ -39,7 +39,7 @@ impl Document {
         Self { source: source.clone(), read: now, due: now, failures: 0, problem: None }
     }
 
-    /// Reads the document, and plans the next time. After an error, the old keys stay.
+    /// Reads the document and schedules the next reload. After an error, the old keys stay in use.
     async fn load(&mut self, keys: &mut KeySets) {
         let url = &self.source.url;
         let loaded = signing_keys(&self.source).await;
@@ -99,7 +99,7 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
     .detach();
 }
 
-/// Adds and removes documents, so that they are those of the configuration.
+/// Adds and removes documents to match the configuration.
 fn update(documents: &mut Vec<Document>, config: &BrokerConfig) {
     let rules = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
     let sources = rules.filter_map(|rules| rules.bearer.as_ref()?.keys.as_ref());

@@ -1,4 +1,4 @@
-//! Values of the requests that several tools need, and the forms in which Kafka's tools read and print them.
+//! Admin client types that several tools share, and helpers that parse and print them as Kafka's tools do.
 
 pub(crate) use ottla_client::{
     Abort, Committed, Config, ConfigScope, Group, GroupListing, Member, Partition, Progress, Resource,
@@ -12,8 +12,8 @@ use crate::{
     java,
 };
 
-/// Returns the pattern for a list of topics. As in Kafka, commas separate alternatives, and blanks and
-/// surrounding quotes do not count.
+/// Compiles a list of topics into a pattern. As in Kafka, commas separate alternatives, and spaces and
+/// surrounding quotes are ignored.
 ///
 /// # Errors
 /// The text is not a regular expression.

@@ -1,4 +1,4 @@
-//! Creates the client of a tool from the settings of Kafka's clients.
+//! Creates a tool's client from standard Kafka client properties.
 
 mod security;
 mod settings;

@@ -1,6 +1,7 @@
 //! `ottla cluster`: shows, balances and drains a running cluster (docs/balancing.md).
 //!
-//! Unlike the other tools, this one has no counterpart in Kafka. So it has the manners of cargo.
+//! Unlike the other tools, this one has no counterpart in Kafka, so it follows Cargo's command line
+//! conventions instead.
 
 mod args;
 mod can_stop;
@@ -35,7 +36,7 @@ use args::{Args, Command, Ottla, Program};
 
 /// Exit code after an error or a refusal.
 const FAILED: u8 = 1;
-/// Exit code for an unhealthy cluster, and for a stop that is not safe.
+/// Exit code if the cluster is unhealthy, or if it is not safe to stop a node.
 pub(crate) const UNHEALTHY: u8 = 3;
 /// Exit code after Ctrl-C, as in shells.
 const INTERRUPTED: u8 = 130;
@@ -103,9 +104,9 @@ pub fn client(servers: &str, file: Option<&str>, environment: &[(String, String)
     Ok(Client::new(ClientOptions { timeout, notice: None, ..options }))
 }
 
-/// Surveys a cluster that may have no active controller. Then there is no quorum.
+/// Takes a snapshot of a cluster that may have no active controller, in which case the quorum is `None`.
 async fn look(client: &Client) -> Result<(Survey, Option<Quorum>)> {
-    // A wrong address fails here at once, and is not taken for a lost quorum.
+    // A wrong address fails here immediately, instead of being mistaken for a lost quorum.
     client.cluster_at_once().await?;
     if let Some(quorum) = ottla_balancer_manager::quorum(client).await? {
         // A controller that has just lost its majority still describes the quorum.
@@ -144,19 +145,19 @@ fn size(bytes: u64) -> String {
 struct Output {
     console: Console,
     json: bool,
-    /// The beginning of suggested commands, with the user's options for the connection.
+    /// The prefix of suggested commands, including the user's connection options.
     program: String,
 }
 
 impl Output {
-    /// Prints a line of a result, unless the object takes its place.
+    /// Prints a line of the result, unless `--json` is set.
     fn line(&mut self, text: impl Display) {
         if !self.json {
             self.console.line(text.to_string().trim_end());
         }
     }
 
-    /// Prints a line at once. With `--json`, it goes to standard error.
+    /// Prints a line without buffering. With `--json`, it goes to standard error.
     fn say(&mut self, text: impl Display) {
         if self.json {
             return console::error(&format!("{text}\n"));

@@ -6,7 +6,7 @@ use std::{
     process::ExitCode,
 };
 
-/// Output in bytes that is written at once.
+/// Number of buffered bytes at which the output is flushed.
 const BUFFER: usize = 64 << 10;
 
 /// Standard output. Texts are written when the buffer is full, by [`flush`](Self::flush), and at the end.
@@ -20,7 +20,7 @@ pub struct Console {
 impl Console {
     /// Prints a line.
     pub fn line(&mut self, text: impl Display) {
-        // A vector takes all bytes.
+        // Writing to a `Vec` cannot fail.
         let _ = writeln!(self.buffer, "{text}");
         self.flush_if_full();
     }
@@ -73,7 +73,8 @@ impl Console {
     }
 }
 
-/// For tools that print much. Unlike the functions above, a write fails after the reader has closed its end.
+/// For tools with a lot of output. Unlike the methods above, a write fails after the reader has closed its
+/// end.
 impl Write for Console {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes(bytes);
@@ -101,8 +102,9 @@ pub(crate) fn error(text: &str) {
     let _ = io::stderr().lock().write_all(without_repeats(text).as_bytes());
 }
 
-/// Leaves out each line that a neighbour quotes at its end. Java prints one error as a message, as an
-/// exception, and as a cause. The longest line stays, so that scripts still find the class and the message.
+/// Drops each line that an adjacent line repeats as its suffix, because Java prints the same error as a
+/// message, as an exception and as a cause. The longest line is kept, so that scripts still find the class
+/// and the message.
 fn without_repeats(text: &str) -> String {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let is_quoted = |at: usize| {

@@ -1,4 +1,4 @@
-//! Parts that `kafka-console-consumer` and `kafka-console-share-consumer` share.
+//! Code shared by `kafka-console-consumer` and `kafka-console-share-consumer`.
 
 mod format;
 pub(crate) mod options;
@@ -22,16 +22,16 @@ use crate::{
     random::random,
 };
 
-/// Longest time in milliseconds that a leader waits for records.
+/// Maximum time in milliseconds that a leader waits for records before it responds to a fetch.
 pub(crate) const MAX_WAIT: i32 = 500;
-/// Most bytes of one response. The first batch can be larger.
+/// Maximum size of a fetch response in bytes. The first batch is returned even if it is larger.
 pub(crate) const MAX_BYTES: i32 = 50 << 20;
-/// Wait before leaders are looked up again after an error.
+/// Backoff before leaders are looked up again after an error.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
-/// Longest time for a request that can be repeated later. Until then, the consumer reads and sends nothing
-/// else.
+/// Timeout for a request that can be retried later. While it waits for the response, the consumer neither
+/// reads records nor sends other requests.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest time for the last commit or acknowledgement, and for leaving the group.
+/// Timeout for the final commit or acknowledgement, and for leaving the group.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Epoch of a heartbeat that joins the group.
 pub(crate) const JOIN: i32 = 0;
@@ -69,7 +69,7 @@ pub(crate) fn end(ended: Result<u8, Exit>, given: &Given, console: &mut Console)
     if code == 0 { Ok(()) } else { Err(Exit::code(code)) }
 }
 
-/// Prints the reason why no more records come. Returns the exit code, which is 0 in Kafka's tool, too.
+/// Prints the error that stops the consumer. Returns the exit code, which is 0, as in Kafka's tool.
 pub(crate) fn give_up(error: &Exception) -> u8 {
     console::error(&format!(
         "ERROR Error processing message, terminating consumer process: \n{}",
@@ -78,12 +78,12 @@ pub(crate) fn give_up(error: &Exception) -> u8 {
     0
 }
 
-/// Reports that no record has come within `--timeout-ms`. Returns the exit code.
+/// Reports that no record arrived within `--timeout-ms`. Returns the exit code.
 pub(crate) fn timed_out() -> u8 {
     give_up(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null")))
 }
 
-/// Reports that the standard output takes no more records. Returns the exit code.
+/// Reports that standard output can no longer be written to. Returns the exit code.
 pub(crate) fn output_closed() -> u8 {
     console::error("Unable to write to standard out, closing consumer.\n");
     0
@@ -97,7 +97,8 @@ pub(crate) fn later<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Same as [`later`], also if there is no result within [`REQUEST_TIMEOUT`].
+/// Awaits `task` and handles its result like [`later`]. Also returns `None` if the task does not finish
+/// within [`REQUEST_TIMEOUT`].
 pub(crate) async fn soon<T>(task: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), later)
 }
@@ -113,7 +114,7 @@ pub(crate) fn heartbeat_interval(millis: i32) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0)).max(MIN_INTERVAL)
 }
 
-/// True if this error of a heartbeat means that the member must join again.
+/// True if this heartbeat error means that the member must rejoin the group.
 pub(crate) fn is_fenced(error: &Exception) -> bool {
     [ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::UNKNOWN_MEMBER_ID].contains(&error.code)
 }

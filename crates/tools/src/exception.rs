@@ -1,4 +1,7 @@
-//! Errors as Kafka's Java tools print them: class, message and cause. Scripts look for these texts.
+//! Errors in the form in which Kafka's Java tools print them: exception class, message and cause.
+//!
+//! Scripts search the output of Kafka's tools for these strings, so the tools model their errors as Java
+//! exceptions, and wrap them in the same outer exceptions as the Java code does.
 
 mod class;
 mod client;
@@ -22,33 +25,33 @@ pub(crate) struct Exception {
     pub message: String,
     /// Kafka's error code; `NONE` for an error of the tool itself.
     pub code: ErrorCode,
-    /// True if the same request can succeed soon, so that [`Client`](crate::client::Client) sends it again.
+    /// True if the error is transient, in which case [`Client`](crate::client::Client) retries the request.
     pub retriable: bool,
     cause: Option<Box<Self>>,
 }
 
 impl Exception {
-    /// Returns an exception of a class that is only printed. `class` is its full name.
+    /// Creates an exception whose class gets no special handling. `class` is the fully qualified name.
     pub(crate) fn new(class: &'static str, message: impl Into<String>) -> Self {
         Self::of(Class::Other(class), message)
     }
 
-    /// Returns an exception of a class that tools may treat specially.
+    /// Creates an exception of a class that tools may handle specially.
     pub(crate) fn of(class: Class, message: impl Into<String>) -> Self {
         Self { class, message: message.into(), code: ErrorCode::NONE, retriable: false, cause: None }
     }
 
-    /// Returns Kafka's most general exception.
+    /// Creates a generic `KafkaException`.
     pub(crate) fn kafka(message: impl Into<String>) -> Self {
         Self::new("org.apache.kafka.common.KafkaException", message)
     }
 
-    /// Returns the exception for a wrong argument.
+    /// Creates an `IllegalArgumentException`.
     pub(crate) fn illegal_argument(message: impl Into<String>) -> Self {
         Self::of(Class::IllegalArgument, message)
     }
 
-    /// Returns an exception whose message many tools print without a stack trace.
+    /// Creates a `TerseException`, which many tools print without a stack trace.
     pub(crate) fn terse(message: impl Into<String>) -> Self {
         Self::of(Class::Terse, message)
     }
@@ -61,8 +64,9 @@ impl Exception {
         }
     }
 
-    /// Returns the exception for an error code in a response. Without a message, the text is the default text
-    /// of the code. The exception is retriable if another node must be asked, or the node is loading.
+    /// Returns the exception for an error code in a response. If `message` is `None`, the code's default
+    /// message is used. The exception is retriable if the request must go to another node, or if the node is
+    /// still loading.
     pub(crate) fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
         let class = Class::Code(code);
         let (_, text) = errors::exception(code);
@@ -73,7 +77,7 @@ impl Exception {
     /// Returns `Ok` for `NONE`, and the exception for every other code.
     ///
     /// # Errors
-    /// The exception.
+    /// The exception for `code`.
     pub(crate) fn check(code: i16, message: Option<&str>) -> Result<(), Self> {
         match ErrorCode(code) {
             ErrorCode::NONE => Ok(()),
@@ -94,12 +98,13 @@ impl Exception {
         self.wrapped("java.util.concurrent.ExecutionException")
     }
 
-    /// Returns the exception that `Future.get` throws for an error of the client.
+    /// Converts a client error into the `ExecutionException` that `Future.get` would throw.
     pub(crate) fn from_future(error: Error) -> Self {
         Self::from(error).in_execution()
     }
 
-    /// Returns the error of a future inside a `RuntimeException`, as the group tools of Kafka throw it.
+    /// Same as [`from_future`](Self::from_future), but also wrapped in a `RuntimeException`, as Kafka's group
+    /// tools throw it.
     pub(crate) fn unchecked(error: Error) -> Self {
         Self::from_future(error).in_runtime()
     }
@@ -119,7 +124,8 @@ impl Exception {
         format!("{}: {}", self.class, self.message)
     }
 
-    /// Returns Java's stack trace without the places in the code: one line for each cause.
+    /// Returns a Java stack trace without the stack frames: one line for the exception and one for each
+    /// cause.
     pub(crate) fn trace(&self) -> String {
         let mut trace = format!("{}\n", self.full());
         let mut cause = &self.cause;
@@ -136,10 +142,10 @@ pub(crate) fn failed(text: impl Into<String>) -> Exception {
     Exception::new("org.apache.kafka.tools.AdminCommandFailedException", text)
 }
 
-/// The end of a tool that did not reach its normal end.
+/// An early exit of a tool, for example after an error or after printing its usage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// The tool prints the texts and ends.
+    /// The tool prints the given output and exits with the given code.
     Printed {
         /// Exit code.
         code: u8,
@@ -148,17 +154,17 @@ pub(crate) enum Exit {
         /// Text for standard error.
         err: String,
     },
-    /// An exception that no code catches. Java prints the stack trace and ends with 1.
+    /// An uncaught exception. Like Java, the tool prints the stack trace and exits with code 1.
     Uncaught(Exception),
 }
 
 impl Exit {
-    /// Ends the tool with a code. The tool has printed everything.
+    /// Exits with `code` without printing anything more.
     pub(crate) fn code(code: u8) -> Self {
         Self::Printed { code, out: String::new(), err: String::new() }
     }
 
-    /// Ends the tool with 1 and a text for standard error.
+    /// Prints `text` to standard error and exits with code 1.
     pub(crate) fn refused(text: impl Into<String>) -> Self {
         Self::Printed { code: 1, out: String::new(), err: text.into() }
     }
@@ -183,8 +189,8 @@ impl Exit {
         }
     }
 
-    /// Prints an exception on standard output: `prefix`, the message and the stack trace. A terse exception
-    /// has only its message.
+    /// Prints an exception to standard output: `prefix`, the message and the stack trace. For a terse
+    /// exception, only the message is printed.
     #[must_use]
     pub(crate) fn on_output(self, prefix: &str) -> Self {
         let out = match self {

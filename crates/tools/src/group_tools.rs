@@ -1,4 +1,4 @@
-//! Parts that `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups` share.
+//! Code shared by `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups`.
 
 mod delete;
 mod list;
@@ -20,7 +20,7 @@ use crate::{
     options::Given,
 };
 
-/// Ways to choose new offsets.
+/// The options that tell `--reset-offsets` how to choose the new offsets. Kafka calls them scenarios.
 const SCENARIOS: [&str; 8] = [
     "to-offset",
     "shift-by",
@@ -40,8 +40,8 @@ pub(crate) fn connect(given: &Given) -> Result<Client> {
     crate::client::connect(&settings)
 }
 
-/// Ends `kafka-consumer-groups` or `kafka-share-groups`. Their exit code is 0 even after most errors, as in
-/// Kafka. `kind` is `consumer` or `share`.
+/// Reports the result of `kafka-consumer-groups` or `kafka-share-groups`. As in Kafka, the exit code is 0
+/// even after most errors. `kind` is `consumer` or `share`.
 pub(crate) fn end(
     ended: Result<(), Exit>,
     kind: &str,
@@ -60,7 +60,7 @@ pub(crate) fn end(
     }
 }
 
-/// Refuses options whose action was not given.
+/// Rejects options that are given without the action that they belong to.
 pub(crate) fn check_available(given: &Given) -> Result<()> {
     let needs = [
         ("members", &["describe"][..]),
@@ -81,7 +81,8 @@ pub(crate) fn check_available(given: &Given) -> Result<()> {
     Err(Exception::of(Class::OptionParser("UnavailableOptionException"), text))
 }
 
-/// Checks that the action has its groups. `scopes` names the two options, in the order of the tool's error.
+/// Checks that `--group` or `--all-groups` is given if the action needs groups. `scopes` lists these two
+/// options in the order in which the tool's error message names them.
 pub(crate) fn check_scope(given: &Given, scopes: &str) -> Result<(), Exit> {
     let action = ["describe", "delete", "reset-offsets"].into_iter().find(|action| given.has(action));
     match action {
@@ -107,7 +108,7 @@ pub(crate) fn check_mode(given: &Given) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Refuses more than one way to choose new offsets.
+/// Rejects a command line with more than one of the [`SCENARIOS`].
 pub(crate) fn check_scenario(given: &Given) -> Result<(), Exit> {
     SCENARIOS.into_iter().try_for_each(|scenario| {
         let others: Vec<_> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
@@ -115,7 +116,7 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Exit> {
     })
 }
 
-/// Parses a list of states or types. Upper and lower case are the same.
+/// Parses a comma-separated list of group states or group types, ignoring case.
 pub(crate) fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
     let parse = |part: &str| {
@@ -135,7 +136,7 @@ pub(crate) fn known(all: &[&'static str], text: &str) -> &'static str {
     all.iter().copied().find(|one| one.eq_ignore_ascii_case(text)).unwrap_or("Unknown")
 }
 
-/// Returns the text of a cell whose value may be missing.
+/// Formats an optional value for a table cell, with `-` for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
 }

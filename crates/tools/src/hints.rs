@@ -1,5 +1,7 @@
-//! Help that Kafka's tools do not give. Each hint is a line on standard error that begins with `Hint:`.
-//! Standard output and exit codes stay Kafka's.
+//! Hints that Kafka's tools do not give, such as suggestions for misspelled options.
+//!
+//! Each hint is a line on standard error that begins with `Hint:`, so standard output and exit codes remain
+//! the same as Kafka's.
 
 mod client_keys;
 
@@ -18,7 +20,8 @@ use crate::{
 };
 use client_keys::CLIENT_KEYS;
 
-/// The hint for the error that ends the tool. It comes last, where a long usage does not hide it.
+/// The hint for the error that makes the tool exit. It is printed last, so that a long usage text does not
+/// hide it.
 static LAST: OnceLock<String> = OnceLock::new();
 
 /// Prints a hint.
@@ -26,12 +29,12 @@ pub(crate) fn now(text: impl Display) {
     console::error(&format!("Hint: {text}\n"));
 }
 
-/// Keeps a hint for the end of the tool. Only the first one is kept.
+/// Saves a hint to be printed when the tool exits. Only the first such hint is kept.
 pub(crate) fn at_end(text: impl Into<String>) {
     LAST.get_or_init(|| text.into());
 }
 
-/// Prints the hint of [`at_end`], if there is one.
+/// Prints the hint saved by [`at_end`], if there is one.
 pub(crate) fn finish() {
     if let Some(text) = LAST.get() {
         now(text);
@@ -45,19 +48,21 @@ pub(crate) fn argument<'a>(dashes: &str, unknown: &str, known: impl IntoIterator
     }
 }
 
-/// Suggests the known key that `key` resembles. Other unknown keys get no hint: plug-ins have their own.
+/// Suggests the known property that `key` resembles. Other unknown properties get no hint, because they may
+/// belong to a plug-in.
 pub(crate) fn key<'a>(key: &str, known: impl IntoIterator<Item = &'a str>) {
     if let Some(meant) = closest(key, known) {
         now(format_args!("The key {key} is unknown. Did you mean {meant}?"));
     }
 }
 
-/// Checks the keys of a formatter or a line reader.
+/// Suggests corrections for misspelled properties of a formatter or a line reader.
 pub(crate) fn keys(settings: &Settings, known: &[&str]) {
     settings.keys().for_each(|name| key(name, known.iter().copied()));
 }
 
-/// Checks the keys of the tool's first client. Its file may also be the `server.properties` of a node.
+/// Suggests corrections for misspelled client properties, but only for the first client that the tool
+/// creates. Broker properties are skipped, because the file may also be a node's `server.properties`.
 pub(crate) fn client_keys(settings: &Settings) {
     static CHECKED: Once = Once::new();
     CHECKED.call_once(|| {
@@ -67,16 +72,17 @@ pub(crate) fn client_keys(settings: &Settings) {
     });
 }
 
-/// True if there is no such topic. This request does not create it.
+/// Returns true if the topic does not exist. The request does not trigger automatic topic creation.
 ///
 /// # Errors
-/// No broker answers.
+/// No broker responds.
 pub(crate) async fn is_missing(client: &Client, topic: &str) -> Result<bool, Error> {
     let error = client.named_topics(&[topic]).await?.pop().and_then(Result::err);
     Ok(error.is_some_and(|error| error.code() == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
 }
 
-/// Says that this tool has caused a topic to be created, and names a topic with a similar name.
+/// Tells the user that the tool has triggered the automatic creation of a topic, and suggests an existing
+/// topic with a similar name, if there is one.
 pub(crate) async fn created(client: &Client, topic: &str) {
     let topics = client.topics().await.unwrap_or_default();
     let others = topics.iter().map(|other| other.name.as_str()).filter(|other| *other != topic);

@@ -1,19 +1,20 @@
-//! Rules of Java's library that are visible in the output of Kafka's tools.
+//! Reproduces the behavior of Java's standard library that is visible in the output of Kafka's tools, such as
+//! the iteration order of a `HashMap` and the formatting of numbers.
 
 use ottla_types::{SharedSort as _, TopicPartition, java_string_hash};
 
 use crate::exception::{Class, Exception, Result};
 
-/// Number of elements that a `HashMap` expects if its creator names none.
+/// Default initial capacity of a Java `HashMap`.
 pub(crate) const DEFAULT_CAPACITY: usize = 16;
 
 /// Sorts elements as a Java `HashMap` iterates over them. Kafka's tools print maps without sorting them.
 ///
-/// `capacity` is the argument of `new HashMap<>(capacity)`, and `hash` is Java's `hashCode` of the key. The
-/// elements are in the order in which they were put into the map.
+/// `capacity` is the argument of `new HashMap<>(capacity)`, and `hash` is Java's `hashCode` of the key.
+/// `elements` must be in insertion order.
 pub(crate) fn hash_order<T>(mut elements: Vec<T>, capacity: usize, hash: impl Fn(&T) -> i32) -> Vec<T> {
     let mut buckets = capacity.max(1).next_power_of_two();
-    // The map doubles its buckets when more than three quarters of them would be used.
+    // A `HashMap` doubles its number of buckets when its load factor would exceed 0.75.
     while elements.len() > buckets * 3 / 4 {
         buckets *= 2;
     }
@@ -25,7 +26,7 @@ pub(crate) fn hash_order<T>(mut elements: Vec<T>, capacity: usize, hash: impl Fn
     elements
 }
 
-/// Sorts elements by a text as a Java `HashMap` with default capacity does.
+/// Sorts elements in the iteration order of a Java `HashMap` with string keys and the default capacity.
 pub(crate) fn map_order<T>(elements: Vec<T>, key: impl Fn(&T) -> &str) -> Vec<T> {
     hash_order(elements, DEFAULT_CAPACITY, |element| java_string_hash(key(element)))
 }
@@ -40,9 +41,9 @@ pub(crate) fn partition_hash(at: &TopicPartition) -> i32 {
     at.partition.wrapping_add(31).wrapping_mul(31).wrapping_add(java_string_hash(&at.topic))
 }
 
-/// Splits a text like `String.split`: empty parts at the end are dropped.
+/// Splits a string like Java's `String.split`, which drops trailing empty parts.
 pub(crate) fn split(text: &str, separator: char) -> Vec<&str> {
-    // Java returns a text without separators unchanged, even if it is empty.
+    // Java returns a string without separators unchanged, even if it is empty.
     let mut parts: Vec<&str> = text.split(separator).collect();
     while text.contains(separator) && parts.last().is_some_and(|last| last.is_empty()) {
         parts.pop();
@@ -53,17 +54,17 @@ pub(crate) fn split(text: &str, separator: char) -> Vec<&str> {
 /// Parses a number like `Integer.parseInt`.
 ///
 /// # Errors
-/// Java's exception for a text that is not a number.
+/// A `NumberFormatException` if `text` is not a number.
 pub(crate) fn parse_int(text: &str) -> Result<i32> {
     text.parse().map_err(|_| Exception::of(Class::NumberFormat, format!("For input string: \"{text}\"")))
 }
 
-/// Returns a number like `Double.toString`: `1024.0`, or `1.0E7` for very large and very small numbers.
+/// Formats a number like `Double.toString`: `1024.0`, or `1.0E7` for very large and very small numbers.
 pub(crate) fn show_double(number: f64) -> String {
     show_number(number, format!("{number:?}"), &format!("{number:e}"))
 }
 
-/// Returns a number like `Float.toString`.
+/// Formats a number like `Float.toString`.
 pub(crate) fn show_float(number: f32) -> String {
     show_number(number.into(), format!("{number:?}"), &format!("{number:e}"))
 }
@@ -84,7 +85,7 @@ fn show_number(number: f64, plain: String, scientific: &str) -> String {
     format!("{digits}{point}E{exponent}")
 }
 
-/// Returns the texts of all elements with a separator between them.
+/// Formats all elements and joins them with a separator.
 pub(crate) fn join<T: ToString>(elements: &[T], separator: &str) -> String {
     elements.iter().map(T::to_string).collect::<Vec<_>>().join(separator)
 }
@@ -93,7 +94,7 @@ pub(crate) fn join<T: ToString>(elements: &[T], separator: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Java 17 printed the expected orders.
+    /// The expected orders were produced by Java 17.
     #[test]
     fn sorts_as_a_hash_map_does() {
         let names = |count: usize| (0..count).map(|i| format!("topic-{i}")).collect::<Vec<_>>();

@@ -33,7 +33,7 @@ static SYNTAX: Syntax = Syntax {
         value("delegation-token", "ID", "Resource: a delegation token. * stands for all."),
         value("deny-host", "ADDRESS", "Address from which --deny-principal has no access. Default: *, all."),
         value("deny-principal", "TYPE:NAME", "Principal that has no access, even if another ACL allows it."),
-        flag("force", "Removes ACLs without a question."),
+        flag("force", "Removes ACLs without asking for confirmation."),
         value("group", "ID", "Resource: a group. * stands for all."),
         flag("idempotent", "With --producer: also IdempotentWrite on the cluster."),
         flag("list", "Lists the ACLs of the resources, or all ACLs."),
@@ -64,7 +64,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     wait(execute(&given, console)).map_err(|exit| exit.on_output("Error while executing ACL command"))
 }
 
-/// Checks which options were given together.
+/// Validates the combination of options.
 fn check(given: &Given) -> Result<(), Exit> {
     let has = |name: &str| given.has(name);
     let brokers = has("bootstrap-server");
@@ -130,7 +130,8 @@ async fn add(client: &Client, given: &Given, console: &mut Console) -> Result<()
         if !new.is_empty() {
             console.line(format_args!("Adding ACLs for resource `{pattern}`: \n {}\n", show_entries(&new)));
         }
-        // An existing ACL is sent too, because an earlier attempt may have ended without its backup.
+        // Existing ACLs are sent too. A request only succeeds once the change is in the backup, so an earlier
+        // attempt may have created the ACL but failed before it was backed up.
         requests::create(client, pattern, entries).await?;
     }
     Ok(())
@@ -150,13 +151,14 @@ async fn remove(client: &Client, given: &Given, console: &mut Console) -> Result
     Ok(())
 }
 
-/// Asks a question. True if the answer is `y`. Like Kafka's tool, this one takes no answer from a pipe.
+/// Asks for confirmation, and returns true if the answer is `y`. As in Kafka's tool, standard input must be a
+/// terminal.
 fn confirm(question: &str, console: &mut Console) -> Result<bool> {
     console.line(question);
     console.flush();
     let failed = |reason: String| Exception::new("java.io.IOException", reason);
     if !io::stdin().is_terminal() {
-        return Err(failed("Standard input is not a terminal. Use --force to skip the question.".into()));
+        return Err(failed("Standard input is not a terminal. Use --force to skip confirmation.".into()));
     }
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(|fault| failed(format!("Cannot read the answer: {fault}")))?;

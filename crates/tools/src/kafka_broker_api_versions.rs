@@ -21,7 +21,7 @@ static SYNTAX: Syntax = Syntax {
     options: &[SERVERS, CONFIG],
 };
 
-/// Name of the call in error texts.
+/// Name of the call in error messages.
 const CALL: &str = "apiVersions";
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
@@ -33,7 +33,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     given.require(&["bootstrap-server"])?;
     let servers = given.value("bootstrap-server")?.unwrap_or_default();
     let mut settings = Settings::of(&given)?;
-    // Health checks must learn soon that a broker does not answer.
+    // Use a short timeout, so that health checks quickly detect an unresponsive broker.
     settings.set_default("request.timeout.ms", "5000");
     let client = connect(&settings)?;
     Ok(wait(print(&client, servers, console))?)
@@ -56,7 +56,7 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
             Ok(answer
                 .api_keys
                 .iter()
-                // Kafka's tool does not see the private APIs.
+                // Leave out Ottla's private APIs, which Kafka's tool does not see.
                 .filter(|api| api.api_key < api::OTTLA_RAFT)
                 .map(|api| (api.api_key, (api.min_version, api.max_version)))
                 .collect_tree())
@@ -75,7 +75,7 @@ fn show_node(address: &str, id: i32, rack: Option<&str>) -> String {
     format!("{address} (id: {id} rack: {rack} isFenced: false)")
 }
 
-/// Returns the supported versions by API key, and the APIs of Kafka's brokers that are missing.
+/// Formats the supported versions by API key, including the APIs of Kafka's brokers that this broker lacks.
 fn show(versions: &BTreeMap<i16, (i16, i16)>) -> String {
     let missing =
         APIS.iter().filter(|api| api.broker && !versions.contains_key(&api.key)).map(|api| (api.key, None));
@@ -94,7 +94,7 @@ fn line(key: i16, versions: Option<(i16, i16)>) -> String {
     text
 }
 
-/// Returns the newest version that clients of this Kafka version can use.
+/// Formats the newest version that both the broker and a client of this Kafka version support.
 fn usable(api: &Api, min: i16, max: i16) -> String {
     if api.max < min {
         " [unusable: node too new]".into()

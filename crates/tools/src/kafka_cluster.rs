@@ -36,7 +36,7 @@ static PROGRAM: Program = Program {
         },
         Command {
             name: "unregister",
-            help: "Removes a broker from the cluster that will not come back.",
+            help: "Unregisters a broker that has permanently left the cluster.",
             options: &[
                 OLD_CONFIG,
                 CONFIG,

@@ -1,6 +1,7 @@
-//! `kafka-cluster-mirrors`: copies another cluster with its offsets, and switches over (docs/mirrors.md).
+//! `kafka-cluster-mirrors`: mirrors another cluster with its offsets, and performs the cutover
+//! (docs/mirrors.md).
 //!
-//! The names are those of KIP-1279. No release of Kafka has the tool, so its output is our own.
+//! The names follow KIP-1279. No Kafka release includes this tool, so its output format is Ottla's own.
 
 mod change;
 mod describe;
@@ -21,11 +22,11 @@ use crate::{
     wait,
 };
 
-/// Seconds after which a switch gives up, unless `--timeout` is given.
+/// Default of `--timeout` for a cutover, in seconds.
 const DEFAULT_TIMEOUT: u32 = 300;
 
 static SYNTAX: Syntax = Syntax {
-    about: "This tool copies another cluster into this one, with the same offsets, and switches over.",
+    about: "This tool mirrors another cluster into this one, with the same offsets, and cuts over.",
     options: &[
         flag("alter", "Replaces all settings of a mirror by those of --mirror-config."),
         SERVERS,
@@ -33,7 +34,7 @@ static SYNTAX: Syntax = Syntax {
         flag("create", "Checks the source, creates a mirror, and begins to copy."),
         flag("delete", "Removes a mirror whose topics have stopped. The topics stay."),
         flag("describe", "Shows the state and lag of each partition, and the groups."),
-        flag("drain", "With --stop: first waits until nothing is missing, and until the source rests."),
+        flag("drain", "With --stop: first waits until everything is copied and the source is idle."),
         flag("failed", "With --describe: shows only failed partitions."),
         flag("json", "Prints the state as JSON. Other lines go to standard error."),
         flag("list", "Lists the mirrors."),
@@ -42,20 +43,20 @@ static SYNTAX: Syntax = Syntax {
         flag("pause", "Pauses the copying. The topics stay read-only."),
         flag(
             "recover",
-            "Shows how failed partitions can go on. Changes them only with --truncate or --skip.",
+            "Shows how to recover failed partitions. Changes them only with --truncate or --skip.",
         ),
-        flag("resume", "Ends a pause."),
-        flag("skip", "With --recover: goes on without the records that the source has removed."),
-        flag("start", "Makes existing --topics of this cluster into read-only copies, as for a failback."),
-        flag("stop", "Makes the topics writable at once. It works without the source."),
+        flag("resume", "Resumes copying after --pause."),
+        flag("skip", "With --recover: continues without the records that the source has removed."),
+        flag("start", "Turns existing --topics into read-only mirror topics, as for a failback."),
+        flag("stop", "Cuts over: makes the topics writable at once, even if the source is down."),
         value("timeout", "SECONDS", "With --stop: gives up after this time. The default is 300."),
         value("topics", "PATTERN,...", "Only these topics."),
         flag("truncate", "With --recover: moves the records that the source lacks into files."),
-        flag("watch", "With --describe: first shows the progress until the copy has caught up."),
+        flag("watch", "With --describe: first shows the progress until the mirror has caught up."),
     ],
 };
 
-/// Each action with its required options, and its other ones.
+/// Each action with its required options and its optional ones.
 const ACTIONS: [(&str, &[&str], &[&str]); 10] = [
     ("create", &["mirror", "mirror-config"], &[]),
     ("alter", &["mirror", "mirror-config"], &[]),
@@ -100,7 +101,7 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
     }
 }
 
-/// Returns false if the mirror needs attention.
+/// Runs the action. Returns false if the mirror needs attention.
 async fn run(action: &str, given: &Given, console: &mut Console) -> Result<bool> {
     let value = |name| given.value(name).map_err(|error| anyhow!("{error}"));
     let patterns = |list| {

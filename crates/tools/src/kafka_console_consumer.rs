@@ -50,16 +50,16 @@ static SYNTAX: Syntax = Syntax {
         value("offset", "OFFSET", "With --partition: a number, earliest or latest."),
         value("partition", "N", "Reads only this partition."),
         options::PROPERTY,
-        flag("skip-message-on-error", "Goes on after a record that cannot be printed."),
+        flag("skip-message-on-error", "Skips records that cannot be printed, instead of exiting."),
         options::TIMEOUT_MS,
         options::TOPIC,
         options::VALUE_DESERIALIZER,
     ],
 };
 
-/// Time in which members must follow a rebalance, in milliseconds.
+/// Time in milliseconds within which members must complete a rebalance.
 const REBALANCE_TIMEOUT: i32 = 300_000;
-/// Most bytes of one partition in a response.
+/// Maximum number of bytes per partition in a fetch response.
 const PARTITION_BYTES: i32 = 1 << 20;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
@@ -115,7 +115,7 @@ fn settings(given: &Given, console: &mut Console) -> Result<Settings, Exit> {
     Ok(settings)
 }
 
-/// Where to begin to read.
+/// Where to start reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
     /// At this offset.
@@ -155,7 +155,7 @@ struct Run<'a> {
     /// Interval between commits. `None` if offsets are not committed.
     commit: Option<Duration>,
     printed: u64,
-    /// True while a classic member joins its group. It has no partitions then.
+    /// True while a classic member has to join or rejoin its group. It owns no partitions during that time.
     must_join: bool,
     next_heartbeat: Instant,
 }
@@ -197,11 +197,12 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Prints records until the limit or the timeout. Returns the exit code. This can be cancelled.
+    /// Prints records until the limit or the timeout is reached. Returns the exit code. The future can be
+    /// canceled.
     async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
         let mut commit =
             interval(self.commit.unwrap_or(Duration::from_secs(5)).max(Duration::from_millis(1)));
-        // Kafka's clients look for new partitions after this time.
+        // Kafka's clients check for new partitions at this interval.
         let mut refresh = interval(Duration::from_secs(300));
         for ticks in [&mut commit, &mut refresh] {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -239,8 +240,8 @@ impl<'a> Run<'a> {
         Ok(0)
     }
 
-    /// Prints the records of a response. Returns true if there were any. Records that could not be written
-    /// stay the next ones of their partitions, so that they are not committed.
+    /// Prints the records of a fetch response, and returns true if there were any. If writing fails, the
+    /// consumer is rewound to the records that were not written, so that they are not committed as consumed.
     async fn print(&mut self, fetched: Fetched, console: &mut Console) -> Result<bool> {
         let before = self.printed;
         let limit = self.limits.records;
@@ -280,7 +281,7 @@ impl<'a> Run<'a> {
         formatted?;
         consumed?;
         let on_reset = |at: &TopicPartition, wanted: i64, offset: i64| {
-            hints::now(format_args!("{at} has no offset {wanted}. Reading goes on at offset {offset}."));
+            hints::now(format_args!("{at} has no offset {wanted}. Reading continues at offset {offset}."));
         };
         consumer.recover(on_reset).await?;
         Ok(self.printed > before)
@@ -304,7 +305,7 @@ impl<'a> Run<'a> {
     /// Returns the topics that `--topic` and `--include` select.
     async fn topics(&self) -> Result<Vec<String>> {
         if let Some(topic) = self.given.value("topic")? {
-            // The brokers may create the topic.
+            // The brokers may create the topic automatically.
             let is_new = hints::is_missing(self.client, topic).await?;
             let count = self.client.leaders_for_writing(topic).await?.len();
             if is_new {

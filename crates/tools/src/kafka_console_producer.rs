@@ -21,7 +21,7 @@ use sender::Sender;
 static SYNTAX: Syntax = Syntax {
     about: "This tool helps to read data from standard input and publish it to Kafka.",
     options: &[
-        value("batch-size", "BYTES", "Most bytes of records in one batch."),
+        value("batch-size", "BYTES", "Maximum size of the records in one batch."),
         SERVERS,
         CONFIG,
         value("command-property", "KEY=VALUE", "A setting of the producer. May be repeated."),
@@ -30,12 +30,12 @@ static SYNTAX: Syntax = Syntax {
             "CODEC",
             "none, gzip, snappy, lz4 or zstd. Without a value, it is gzip.",
         ),
-        value("line-reader", "CLASS", "Only the default, org.apache.kafka.tools.LineMessageReader."),
-        value("max-block-ms", "MS", "Longest wait for the topic. The default is 60000."),
+        value("line-reader", "CLASS", "Only org.apache.kafka.tools.LineMessageReader is supported."),
+        value("max-block-ms", "MS", "Maximum time to wait for the topic. The default is 60000."),
         value(
             "max-memory-bytes",
             "BYTES",
-            "Has no effect: the tool waits for the broker before it reads on.",
+            "Has no effect: the tool waits for the broker before it reads more input.",
         ),
         value("max-partition-memory-bytes", "BYTES", "Deprecated. Use --batch-size."),
         value("message-send-max-retries", "N", "Has no effect: records are sent again until --max-block-ms."),
@@ -50,16 +50,16 @@ static SYNTAX: Syntax = Syntax {
             "How lines are read: parse.key, key.separator, parse.headers, null.marker.",
         ),
         value("request-required-acks", "ACKS", "all (-1), or 1 for the leader only. The default is all."),
-        value("request-timeout-ms", "MS", "Longest time for one request."),
+        value("request-timeout-ms", "MS", "Timeout for one request."),
         value("retry-backoff-ms", "MS", "Has no effect: the waits between attempts grow from 100 ms to 1 s."),
         value("socket-buffer-size", "BYTES", "Has no effect: the system chooses the size."),
-        flag("sync", "Ends at the first record that cannot be written."),
+        flag("sync", "Exits at the first record that cannot be written."),
         value("timeout", "MS", "Has no effect: records are sent as soon as no further line is available."),
         value("topic", "NAME", "REQUIRED: the topic to write to."),
     ],
 };
 
-/// Bytes of lines that are sent together at most, if `--batch-size` is not given.
+/// Maximum total size in bytes of the lines that are sent together, unless `--batch-size` is given.
 const BATCH: usize = 256 << 10;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
@@ -160,10 +160,10 @@ fn run(given: &Given) -> Result<(), Exit> {
     })
 }
 
-/// Reads standard input in a thread of its own. Returns lines that are available together, up to `size`
-/// bytes. An error is the last item.
+/// Reads standard input on a separate thread. Each item on the returned channel holds the lines that were
+/// available without blocking, up to `size` bytes. A read error is the last item.
 fn read_lines(size: usize) -> mpsc::Receiver<io::Result<Vec<String>>> {
-    // The next lines are read while these are sent.
+    // A capacity of one lets the thread read the next lines while the current ones are being sent.
     let (chunks, received) = mpsc::sync_channel(1);
     let has_prompt = io::stdin().is_terminal() && io::stdout().is_terminal();
     std::thread::spawn(move || {
@@ -192,7 +192,7 @@ fn read_lines(size: usize) -> mpsc::Receiver<io::Result<Vec<String>>> {
                 }
             }
             if let Err(fault) = read {
-                // The receiver is gone if the tool has ended.
+                // Sending fails if the tool has already dropped the receiver.
                 let _ = chunks.send(Err(fault));
                 return;
             }

@@ -1,6 +1,7 @@
 //! `kafka-console-share-consumer`: prints the records of a topic as a member of a share group (KIP-932).
 //!
-//! A record is acknowledged only after its text was written. The end of a session releases all other records.
+//! A record is acknowledged only after it has been written to standard output. Closing a share session
+//! releases all records that were not acknowledged.
 
 mod acquired;
 mod fetcher;
@@ -46,7 +47,7 @@ static SYNTAX: Syntax = Syntax {
         options::MAX_MESSAGES,
         options::PROPERTY,
         flag("reject", "Rejects the printed records. The default is to accept them."),
-        flag("reject-message-on-error", "Rejects a record that cannot be printed, and goes on."),
+        flag("reject-message-on-error", "Rejects a record that cannot be printed, and continues."),
         flag("release", "Releases the printed records, so that the group gets them again."),
         options::TIMEOUT_MS,
         options::TOPIC,
@@ -57,7 +58,8 @@ static SYNTAX: Syntax = Syntax {
 /// Default of the group id and of the client id.
 const NAME: &str = "console-share-consumer";
 
-/// Settings of other consumers. Share groups have group configs for some of them.
+/// Consumer settings that do not apply to share consumers. Some of them have a group config as their
+/// equivalent.
 const UNSUPPORTED: [&str; 10] = [
     "auto.offset.reset",
     "enable.auto.commit",
@@ -126,7 +128,7 @@ async fn consume(
     ended
 }
 
-/// Returns the size of a fetch, by the settings.
+/// Reads from the settings how many records a fetch acquires.
 fn amount(settings: &Settings) -> Result<Amount> {
     let records: i32 = settings.number("max.poll.records", 500)?;
     if records < 1 {
@@ -142,7 +144,7 @@ fn amount(settings: &Settings) -> Result<Amount> {
     Ok(Amount { records, is_exact })
 }
 
-/// Refuses empty names. After the broker's error for them, the exit code would be 0.
+/// Rejects an empty group id or topic name up front. If the broker rejected them, the exit code would be 0.
 fn check_names(group: &str, topic: &str) -> Result<()> {
     if group.is_empty() {
         let text = "You must provide a valid group.id in the consumer configuration.";
@@ -162,13 +164,14 @@ struct Run<'a> {
     fetcher: Fetcher<'a>,
     formatter: Formatter,
     limits: Limits,
-    /// The size of a fetch, by the settings.
+    /// How many records a fetch acquires, according to the settings.
     amount: Amount,
     printed: u64,
 }
 
 impl Run<'_> {
-    /// Prints records until the limit or the timeout. Returns the exit code. This can be cancelled.
+    /// Prints records until the limit or the timeout is reached. Returns the exit code. The future can be
+    /// canceled.
     async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
         let mut last = Instant::now();
         while let Some(amount) = self.next_amount() {
@@ -192,10 +195,11 @@ impl Run<'_> {
         Ok(0)
     }
 
-    /// Returns the size of the next fetch. `None` if enough records were printed.
+    /// Returns how many records the next fetch acquires, or `None` if enough records have been printed.
     fn next_amount(&self) -> Option<Amount> {
         let Some(limit) = self.limits.records else { return Some(self.amount) };
-        // Each further record would use up one of its deliveries.
+        // Acquire no more records than will be printed, because each extra record would use up a delivery
+        // attempt.
         let left = i32::try_from(limit - self.printed).unwrap_or(i32::MAX);
         (left > 0).then_some(Amount { records: left.min(self.amount.records), is_exact: true })
     }

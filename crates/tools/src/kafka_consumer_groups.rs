@@ -49,7 +49,7 @@ static SYNTAX: Syntax = Syntax {
         options::TO_LATEST,
         options::TO_OFFSET,
         value("topic", "NAME[:N,...]", "The topic, or some of its partitions. May be repeated."),
-        optional("type", "TYPE,...", "With --list: the protocol. A list selects groups: classic, consumer."),
+        optional("type", "TYPE,...", "With --list: shows the type, or filters by it: classic, consumer."),
         value("validate-regex", "REGEX", "Checks a regular expression for subscriptions."),
         flag("verbose", "With --describe: more columns."),
     ],
@@ -92,7 +92,7 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-/// Checks which options were given together.
+/// Validates the combination of options.
 fn check(given: &Given) -> Result<(), Exit> {
     check_available(given)?;
     if !given.has("validate-regex") {

@@ -24,16 +24,16 @@ static SYNTAX: Syntax = Syntax {
     about: "This tool helps to create, renew, expire, or describe delegation tokens.",
     options: &[
         SERVERS,
-        value("command-config", "FILE", "REQUIRED: file with settings of the client, such as its login."),
+        value("command-config", "FILE", "REQUIRED: file with client settings, such as credentials."),
         flag("create", "Creates a token."),
         flag("describe", "Prints the tokens of --owner-principal."),
         flag("expire", "Shortens the lifetime of a token."),
-        value(EXPIRY, "MS", "With --expire: the remaining lifetime. -1 ends the token at once."),
+        value(EXPIRY, "MS", "With --expire: the remaining lifetime. -1 expires the token at once."),
         optional("hmac", "HMAC", "With --renew and --expire: the password of the token."),
         value(
             LIFETIME,
             "MS",
-            "With --create: the longest lifetime. -1 stands for delegation.token.max.lifetime.ms.",
+            "With --create: the maximum lifetime. -1 stands for delegation.token.max.lifetime.ms.",
         ),
         optional(OWNER, "TYPE:NAME", "With --create and --describe: the owner of the token."),
         flag("renew", "Extends the lifetime of a token."),
@@ -74,7 +74,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     given.require(&["bootstrap-server", "command-config"])?;
     given.require(required)?;
     given.exclude(action, excluded)?;
-    // The zone can only be read while the process has one thread.
+    // The local time zone can only be read while the process is single-threaded.
     let zone = UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC);
     let mut tool = Tool { client: connect(&Settings::of(&given)?)?, given, console, zone };
     Ok(match action {
@@ -98,7 +98,8 @@ struct Token {
     owner: Principal,
     requester: Principal,
     renewers: Vec<Principal>,
-    /// Times of the creation, the expiry and the latest possible expiry, in milliseconds since 1970.
+    /// The issue time, the expiry time and the latest possible expiry time, in milliseconds since the Unix
+    /// epoch.
     times: [i64; 3],
 }
 
@@ -175,7 +176,7 @@ impl Tool<'_> {
             expired.await
         };
         let date = show_time(expiry.map_err(Exception::from_future)?, self.zone);
-        // Kafka's tool does not end this line.
+        // Kafka's tool prints no newline here.
         self.console.bytes(format!("Completed {action} operation. New expiry date : {date}").as_bytes());
         Ok(())
     }
@@ -236,7 +237,8 @@ impl Tool<'_> {
     }
 }
 
-/// Returns milliseconds since 1970 as `2026-01-31T23:59`. A time after the year 9999 stays a number.
+/// Formats milliseconds since the Unix epoch as `2026-01-31T23:59`. A time after the year 9999 is printed as
+/// a number.
 fn show_time(millis: i64, zone: UtcOffset) -> String {
     let time = OffsetDateTime::from_unix_timestamp(millis.div_euclid(1000)).ok();
     time.and_then(|time| time.checked_to_offset(zone)).map_or_else(

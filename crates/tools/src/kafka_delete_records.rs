@@ -48,7 +48,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Deletes the records of each partition. Returns the first remaining offsets.
+/// Deletes the records before the given offset in each partition. Returns the new log start offsets.
 async fn delete(
     client: &Client,
     wanted: BTreeMap<TopicPartition, i64>,

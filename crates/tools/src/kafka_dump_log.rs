@@ -1,4 +1,4 @@
-//! `kafka-dump-log`: prints the files of a log directory, also damaged ones.
+//! `kafka-dump-log`: prints the files of a log directory, even if they are corrupt.
 
 mod decoder;
 mod files;
@@ -24,7 +24,7 @@ static SYNTAX: Syntax = Syntax {
     about: "This tool prints log segments, indexes, producer snapshots and metadata snapshots.",
     options: &[
         flag("cluster-metadata-decoder", "Prints the records of __cluster_metadata."),
-        flag("deep-iteration", "Prints every record, not only batches. The decoders do so, too."),
+        flag("deep-iteration", "Prints every record, not only batches. Implied by the decoders."),
         value("files", "FILE,...", "REQUIRED: the files to print, separated by commas."),
         flag(
             "index-sanity-check",
@@ -35,14 +35,14 @@ static SYNTAX: Syntax = Syntax {
             "CLASS",
             "Prints keys with StringDecoder, IntegerDecoder or LongDecoder.",
         ),
-        value("max-bytes", "N", "Reads at most so many bytes of a log."),
+        value("max-bytes", "N", "Reads at most this many bytes of a log."),
         value(
             "max-message-size",
             "N",
             "Size of the largest batch that an index points to. The default is 5 MiB.",
         ),
         flag("offsets-decoder", "Prints the records of __consumer_offsets."),
-        flag("print-data-log", "Prints keys and values. The decoders do so, too."),
+        flag("print-data-log", "Prints keys and values. Implied by the decoders."),
         flag("remote-log-metadata-decoder", "Prints the records of __remote_log_metadata."),
         flag("share-group-state-decoder", "Prints the records of __share_group_state."),
         flag("skip-record-metadata", "Prints only keys and values of records, and no control records."),
@@ -52,10 +52,10 @@ static SYNTAX: Syntax = Syntax {
     ],
 };
 
-/// The contents that the user has asked for.
+/// What to print and check, according to the command line options.
 #[derive(Clone, Debug)]
 struct Settings {
-    /// Prints keys and values in this way, or not at all.
+    /// How to decode keys and values. `None` if they are not printed.
     decoder: Option<Decoder>,
     /// Prints records, not only batches.
     deep: bool,
@@ -83,7 +83,8 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     }
 }
 
-/// Returns the exception of Kafka's tool. Errors without one are errors of reading.
+/// Converts an error into the exception that Kafka's tool would throw. Errors that are not already exceptions
+/// are read errors, and become a `KafkaException`.
 fn exception(fault: anyhow::Error) -> Exception {
     let text = format!("{fault:#}");
     fault.downcast().unwrap_or_else(|_| Exception::kafka(text))

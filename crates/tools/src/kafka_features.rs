@@ -28,9 +28,9 @@ const RELEASE: Arg = setting("release-version", "RELEASE", "All features get the
 const UNSAFE: Arg = switch("unsafe", "Asks for the change even if it can destroy metadata.");
 const DRY_RUN: Arg = switch("dry-run", "Only checks whether the change is possible.");
 
-/// Time for the questions behind a hint. After it, the update goes on without the hint.
+/// Timeout for the requests that a hint needs. When it expires, the update proceeds without the hint.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Kafka's number of the source `DYNAMIC_DEFAULT_BROKER_CONFIG`.
+/// Kafka's code for the config source `DYNAMIC_DEFAULT_BROKER_CONFIG`.
 const OF_ALL_BROKERS: i8 = 3;
 
 static PROGRAM: Program = Program {
@@ -47,7 +47,7 @@ static PROGRAM: Program = Program {
         Command {
             name: "describe",
             help: "Shows the supported and the finalized levels.",
-            options: &[setting("node-id", "ID", "Asks this node.")],
+            options: &[setting("node-id", "ID", "Queries this node.")],
         },
         Command { name: "upgrade", help: "Raises levels.", options: &[FEATURE, METADATA, RELEASE, DRY_RUN] },
         Command {
@@ -246,7 +246,7 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
     };
     let answer = client.call("updateFeatures", To::Controller, request, |_, answer| {
         Exception::check(answer.error_code, answer.error_message.as_deref())?;
-        // Only versions before 2 have results for single features.
+        // Only response versions before 2 have per-feature results.
         let failed = answer.results.iter().filter_map(|result| {
             let error = Exception::check(result.error_code, result.error_message.as_deref()).err()?;
             Some((result.feature.to_string(), error))

@@ -36,7 +36,7 @@ static SYNTAX: Syntax = Syntax {
     ],
 };
 
-/// Special times, by name. The numbers are those of ListOffsets.
+/// The special timestamps of ListOffsets, by name.
 const TIMES: [(&str, i64); 6] = [
     ("latest", -1),
     ("earliest", -2),
@@ -111,7 +111,7 @@ struct Rule {
 enum Partitions {
     All,
     These(Vec<i32>),
-    /// From the first number up to the second, without the second.
+    /// A half-open range, which excludes the second number.
     Range(i32, i32),
 }
 
@@ -126,7 +126,7 @@ impl Rule {
     }
 }
 
-/// Returns the rules, of which one must select a partition.
+/// Returns the selection rules. A partition is selected if any rule matches it.
 fn rules(given: &Given) -> Result<Vec<Rule>> {
     let Some(patterns) = given.value("topic-partitions")? else {
         let topic = topic_pattern(given.value("topic")?.unwrap_or(".*"))?;
@@ -165,8 +165,8 @@ fn rule(text: &str) -> Result<Rule> {
     Ok(Rule { topic: topic_pattern(if topic.is_empty() { ".*" } else { topic })?, partitions })
 }
 
-/// Asks for the offsets of the selected partitions. They are sorted like texts, as in Kafka: 10 comes before
-/// 2.
+/// Fetches the offsets of the selected partitions. As in Kafka, the result is sorted by string, so partition
+/// 10 comes before partition 2.
 async fn offsets(
     client: &Client,
     rules: &[Rule],
@@ -203,7 +203,8 @@ async fn offsets(
     Ok(found)
 }
 
-/// Asks for each partition, so that an error of one does not hide the others.
+/// Sends a separate request for each partition, so that an error in one does not hide the offsets of the
+/// others.
 async fn one_by_one(client: &Client, selected: &[TopicPartition], spec: Spec) -> Vec<(TopicPartition, i64)> {
     let mut found = Vec::new();
     for at in selected {

@@ -1,4 +1,4 @@
-//! `kafka-leader-election`: elects the preferred leader, or a leader that was not in sync.
+//! `kafka-leader-election`: triggers preferred or unclean leader elections.
 
 use ottla_client::Election;
 use ottla_types::{ErrorCode, TopicPartition};
@@ -34,7 +34,7 @@ static SYNTAX: Syntax = Syntax {
     ],
 };
 
-/// Time in milliseconds for the election, unless the settings have another one.
+/// Default timeout for the election, in milliseconds.
 const TIMEOUT: &str = "30000";
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
@@ -78,7 +78,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     Ok(report(kind, results, console)?)
 }
 
-/// Checks which options were given together.
+/// Validates the combination of options.
 fn check(given: &Given) -> Result<(), Exit> {
     let missing: Vec<_> =
         ["bootstrap-server", "election-type"].into_iter().filter(|name| !given.has(name)).collect();

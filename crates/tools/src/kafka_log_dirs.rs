@@ -42,7 +42,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     Ok(wait(describe(&client, &given, console))?)
 }
 
-/// Returns the values of a list, without empty ones.
+/// Splits the comma-separated value of an option, and drops empty elements.
 fn list<'a>(given: &'a Given, option: &str) -> Result<Vec<&'a str>> {
     let values = given.value(option)?.unwrap_or_default().split(',');
     Ok(values.filter(|value| !value.is_empty()).collect())
@@ -78,7 +78,7 @@ async fn describe(client: &Client, given: &Given, console: &mut Console) -> Resu
     Ok(())
 }
 
-/// Returns an object with the order of a Java `HashMap`.
+/// Builds a JSON object whose fields are in the iteration order of a Java `HashMap`.
 fn object(fields: Vec<(&'static str, Json)>) -> Json {
     Json::Object(java::map_order(fields, |(name, _)| name))
 }

@@ -1,4 +1,4 @@
-//! `kafka-metadata-quorum`: shows the controllers' metadata log, and adds and removes controllers.
+//! `kafka-metadata-quorum`: shows the state of the metadata quorum, and adds and removes controllers.
 
 mod change;
 mod describe;
@@ -34,7 +34,7 @@ static PROGRAM: Program = Program {
             options: &[
                 switch("status", "Prints a summary."),
                 switch("replication", "Prints a table with the progress of each node."),
-                switch("human-readable", "With --replication: prints how long ago the times are."),
+                switch("human-readable", "With --replication: prints relative times, not timestamps."),
             ],
         },
         Command {

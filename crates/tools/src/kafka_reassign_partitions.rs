@@ -1,4 +1,4 @@
-//! `kafka-reassign-partitions`: moves replicas between brokers and between log dirs.
+//! `kafka-reassign-partitions`: moves replicas between brokers and between log directories.
 
 mod generate;
 mod log_dirs;
@@ -18,27 +18,27 @@ use crate::{
 static SYNTAX: Syntax = Syntax {
     about: "This tool helps to move topic partitions between replicas.",
     options: &[
-        flag("additional", "With --execute: starts although other reassignments run, or changes a throttle."),
+        flag("additional", "With --execute: starts despite running reassignments, or changes a throttle."),
         optional("bootstrap-controller", "HOST:PORT", "With --list and --cancel: controllers to connect to."),
         optional("bootstrap-server", "HOST:PORT", "Brokers to connect to first, separated by commas."),
         value("broker-list", "ID,...", "With --generate: the brokers that get the replicas."),
         flag("cancel", "Cancels the moves of --reassignment-json-file, and removes the throttles."),
         CONFIG,
         flag("disable-rack-aware", "With --generate: ignores the racks of brokers."),
-        flag("disallow-replication-factor-change", "With --execute: refuses another number of replicas."),
+        flag("disallow-replication-factor-change", "With --execute: keeps the replication factor, or fails."),
         flag("execute", "Starts the moves of --reassignment-json-file."),
-        flag("generate", "Proposes new places for all replicas of some topics. It changes nothing."),
+        flag("generate", "Proposes a new replica assignment for some topics, without applying it."),
         flag("list", "Lists the running reassignments."),
         flag("preserve-throttles", "With --verify and --cancel: keeps the throttles."),
         value(
             "reassignment-json-file",
             "FILE",
-            "The wanted replicas, for example: {\"partitions\": [{\"topic\": \"a\", \"partition\": 1, \
-             \"replicas\": [1, 2], \"log_dirs\": [\"any\", \"/disk2\"]}]}. log_dirs may be missing.",
+            "The target replicas, for example: {\"partitions\": [{\"topic\": \"a\", \"partition\": 1, \
+             \"replicas\": [1, 2], \"log_dirs\": [\"any\", \"/disk2\"]}]}. log_dirs is optional.",
         ),
-        value("replica-alter-log-dirs-throttle", "BYTES", "Limit per second for moves between log dirs."),
-        value("throttle", "BYTES", "Limit per second for moves between brokers."),
-        value("timeout", "MS", "Longest wait for moves between log dirs to begin. Default: 10000."),
+        value("replica-alter-log-dirs-throttle", "BYTES", "Bytes per second between log directories."),
+        value("throttle", "BYTES", "Bytes per second for moves between brokers."),
+        value("timeout", "MS", "Maximum wait for moves between log directories to start. Default: 10000."),
         value(
             "topics-to-move-json-file",
             "FILE",
@@ -48,10 +48,10 @@ static SYNTAX: Syntax = Syntax {
     ],
 };
 
-/// The option with the file of wanted replicas.
+/// The option that names the file with the reassignment plan.
 const PLAN: &str = "reassignment-json-file";
 
-/// The actions, each with its required options and its further options.
+/// Each action with its required options and its optional ones.
 const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
     ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
     (
@@ -105,12 +105,12 @@ async fn run(action: &str, given: &Given, console: &mut Console) -> Result<()> {
     }
 }
 
-/// Returns the ending of a noun for this number of things.
+/// Returns the plural suffix for `count` things.
 const fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-/// Returns the texts of all elements with commas between them.
+/// Formats all elements and joins them with commas.
 fn commas<T: ToString>(elements: impl IntoIterator<Item = T>) -> String {
     crate::java::join(&elements.into_iter().collect::<Vec<_>>(), ",")
 }

@@ -71,7 +71,7 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-/// Checks which options were given together.
+/// Validates the combination of options.
 fn check(given: &Given) -> Result<(), Exit> {
     check_available(given)?;
     given.require(&["bootstrap-server"])?;
@@ -101,7 +101,7 @@ fn check(given: &Given) -> Result<(), Exit> {
     given.refuse_if(given.count(&ACTIONS) != 1, &text)
 }
 
-/// Returns the end of the error text if the options do not fit `--delete`.
+/// Returns the end of the error message if the options are invalid for `--delete`.
 fn delete_fault(given: &Given) -> Option<&'static str> {
     match (given.has("group"), given.has("all-groups")) {
         (false, false) => Some("takes the options [group] or [all-groups]"),
@@ -110,7 +110,7 @@ fn delete_fault(given: &Given) -> Option<&'static str> {
     }
 }
 
-/// Returns the end of the error text if `--reset-offsets` lacks an option.
+/// Returns the end of the error message if `--reset-offsets` lacks a required option.
 fn reset_fault(given: &Given) -> Option<&'static str> {
     let needs: [(&[&str], &'static str); 4] = [
         (&["execute", "dry-run"], "takes the option: [execute] or [dry-run]"),

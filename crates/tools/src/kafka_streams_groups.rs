@@ -92,7 +92,7 @@ fn run(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-/// Checks which options were given together.
+/// Validates the combination of options.
 fn check(given: &Given) -> Result<(), Exit> {
     check_available(given)?;
     given.require(&["bootstrap-server"])?;
@@ -114,7 +114,7 @@ fn check(given: &Given) -> Result<(), Exit> {
     given.refuse_if(given.count(&ACTIONS) != 1, &text)
 }
 
-/// Returns the error text if the options for offsets do not fit the action.
+/// Returns an error message if the offset options are invalid for the action.
 fn offsets_fault(given: &Given) -> Option<String> {
     let has_topics = given.has("input-topic") || given.has("all-input-topics");
     let has_mode = given.has("dry-run") || given.has("execute");
@@ -137,7 +137,7 @@ fn offsets_fault(given: &Given) -> Option<String> {
     })
 }
 
-/// Returns the error text if the action cannot delete internal topics.
+/// Returns an error message if the options for deleting internal topics are invalid for the action.
 fn internal_topics_fault(given: &Given) -> Option<&'static str> {
     if given.has("execute") {
         None

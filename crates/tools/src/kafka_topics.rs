@@ -30,10 +30,10 @@ static SYNTAX: Syntax = Syntax {
         value("delete-config", "KEY", "Has no effect since Kafka 4.0."),
         flag("describe", "Shows topics and their partitions."),
         flag("exclude-internal", "With --list or --describe: without internal topics."),
-        flag("if-exists", "With --alter, --delete or --describe: a missing topic is no error."),
-        flag("if-not-exists", "With --create: an existing topic is no error."),
+        flag("if-exists", "With --alter, --delete or --describe: ignores a missing topic."),
+        flag("if-not-exists", "With --create: succeeds if the topic already exists."),
         flag("list", "Lists the names of all topics."),
-        value("partition-size-limit-per-response", "N", "With --describe: most partitions in one response."),
+        value("partition-size-limit-per-response", "N", "With --describe: maximum partitions per response."),
         value("partitions", "N", "Number of partitions. The default is that of the brokers."),
         value("replica-assignment", "ID:ID,...", "Brokers of each partition: 1:2,2:3 has two partitions."),
         value("replication-factor", "N", "Replicas of each partition. The default is that of the brokers."),
@@ -98,7 +98,7 @@ async fn run(client: &Client, given: &Given, console: &mut Console) -> Result<()
     }
 }
 
-/// Checks which options were given together.
+/// Validates the combination of options.
 fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
     let text = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
     given.refuse_if(given.count(&ACTIONS) != 1, text)?;
@@ -137,7 +137,7 @@ fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
 }
 
 fn check_pairs(given: &Given) -> Result<(), Exit> {
-    /// Options that need one of the actions after them.
+    /// Each option with the actions that it can be used with.
     const NEEDS: [(&str, &[&str]); 7] = [
         ("config", &["alter", "create"]),
         ("partitions", &["alter", "create"]),
@@ -184,7 +184,7 @@ fn ensure_found(given: &Given, found: bool) -> Result<()> {
     }
 }
 
-/// Parses the value of `--topic-id`. The id zero counts as no id.
+/// Parses the value of `--topic-id`. The zero id is treated as absent.
 fn topic_id(given: &Given) -> Result<Option<TopicId>> {
     let Some(text) = given.value("topic-id")? else { return Ok(None) };
     let id: TopicId = text.parse().map_err(|fault| {

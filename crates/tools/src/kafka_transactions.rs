@@ -34,7 +34,7 @@ static PROGRAM: Program = Program {
             name: "list",
             help: "Lists transactional ids.",
             options: &[
-                setting("duration-filter", "MS", "Only transactions that run for longer."),
+                setting("duration-filter", "MS", "Only transactions running longer than this."),
                 setting("transactional-id-pattern", "REGEX", "Only ids that match this regular expression."),
             ],
         },
@@ -50,7 +50,7 @@ static PROGRAM: Program = Program {
                 setting(
                     "broker-id",
                     "ID",
-                    "Asks this broker, which must have a replica, and not the leader.",
+                    "Queries this broker instead of the leader. It must have a replica.",
                 ),
                 TOPIC.required(),
                 PARTITION.required(),
@@ -76,7 +76,7 @@ static PROGRAM: Program = Program {
                 setting(
                     "max-transaction-timeout",
                     "MINUTES",
-                    "Only transactions that run for longer. Default: 15.",
+                    "Only transactions running longer than this. Default: 15.",
                 ),
                 setting("topic", "NAME", "Only partitions of this topic."),
                 setting("partition", "N", "With --topic: only this partition."),
@@ -118,7 +118,7 @@ async fn run(client: &Client, call: &Call, console: &mut Console) -> Result<(), 
     }
 }
 
-/// Ends the tool with an error of the cluster.
+/// Returns the exit for an error from the cluster, with `text` as its context.
 fn refused(text: &str, error: impl Into<Exception>) -> Exit {
     let exception = error.into();
     Exit::refused(format!("{text}: {exception}. Enable debug logging for additional detail.\n"))
@@ -236,7 +236,8 @@ async fn abort(client: &Client, call: &Call) -> Result<(), Exit> {
             at,
             producer_id,
             producer_epoch: number(call, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
-            // A transaction without any marker has the epoch -1. Every leader accepts 0.
+            // A transaction without any marker has coordinator epoch -1. Use 0 instead, which every leader
+            // accepts.
             coordinator_epoch: number::<i32>(call, "coordinator-epoch")?
                 .ok_or_else(|| missing("coordinator-epoch"))?
                 .max(0),

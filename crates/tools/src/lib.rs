@@ -18,7 +18,7 @@
 //! 6. Write commands to `compat-tests/tests/tools/commands/kafka-<name>.txt`. The test runs them with Kafka's
 //!    tool and with this one, and compares what they print.
 //!
-//! The image gets a link for each name that `ottla tools` prints.
+//! The container image gets a symbolic link for each name that `ottla tools` prints.
 
 mod admin;
 mod client;
@@ -72,7 +72,7 @@ pub use console::{Console, print};
 use exception::Exit;
 pub use kafka_features::{parse_feature, parse_release};
 
-/// Version of Kafka whose tools these are. `--version` prints it.
+/// The Kafka version that these tools mimic. `--version` prints it.
 const KAFKA_VERSION: &str = "4.4.0";
 
 /// Java's system properties, such as the default trust store. As in Java, they apply to the whole process.
@@ -86,7 +86,7 @@ pub struct Tool {
     main: fn(&[String], &mut Console) -> Result<(), Exit>,
 }
 
-/// All tools of this crate. `kafka-storage` is in `ottla-server`, because it shares code with the start.
+/// All tools of this crate. `kafka-storage` is in `ottla-server`, because it shares code with node startup.
 pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-acls", main: kafka_acls::main },
     Tool { name: "kafka-broker-api-versions", main: kafka_broker_api_versions::main },
@@ -132,7 +132,7 @@ impl Tool {
         TOOLS.iter().find(|tool| tool.name == name)
     }
 
-    /// Runs the tool with its arguments. Returns its exit code. `environment` may have options for Java.
+    /// Runs the tool and returns its exit code. `environment` may contain JVM options.
     pub fn run(&self, args: &[OsString], environment: &[(String, String)]) -> ExitCode {
         JAVA.get_or_init(|| Jvm::read(environment));
         let args: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
@@ -151,7 +151,7 @@ impl Tool {
     }
 }
 
-/// Runs a future to its end on this thread.
+/// Runs a future to completion on this thread.
 fn wait<T>(task: impl Future<Output = T>) -> T {
     let mut output = None;
     // The runtime's loop is compiled once for each type of future, so all tools pass the same type.

@@ -44,26 +44,27 @@ pub(crate) const fn flag(name: &'static str, help: &'static str) -> Opt {
     Opt { name, value: Value::None, help }
 }
 
-/// Returns an option with a value, which the help calls `value`.
+/// Returns an option that requires a value. `value` is the placeholder shown in the help.
 pub(crate) const fn value(name: &'static str, value: &'static str, help: &'static str) -> Opt {
     Opt { name, value: Value::Required(value), help }
 }
 
-/// Returns an option whose value may be missing. The next argument is its value only without a dash.
+/// Returns an option whose value is optional. The next argument is taken as its value only if it does not
+/// begin with a dash.
 pub(crate) const fn optional(name: &'static str, value: &'static str, help: &'static str) -> Opt {
     Opt { name, value: Value::Optional(value), help }
 }
 
-/// The option with the addresses of brokers, for tools that need it.
+/// The `--bootstrap-server` option, for tools that require it.
 pub(crate) const SERVERS: Opt =
     value("bootstrap-server", "HOST:PORT", "REQUIRED: brokers to connect to first, separated by commas.");
-/// The option with the settings of a client.
+/// The `--command-config` option, which names a file with client settings.
 pub(crate) const CONFIG: Opt =
     value("command-config", "FILE", "File with settings of the client, such as its credentials.");
 const HELP: Opt = flag("help", "Prints this text.");
 const VERSION: Opt = flag("version", "Prints the version of Kafka whose tool this is.");
 
-/// The options of one call.
+/// The options parsed from one command line.
 #[derive(Debug)]
 pub(crate) struct Given {
     syntax: &'static Syntax,
@@ -71,11 +72,11 @@ pub(crate) struct Given {
 }
 
 impl Syntax {
-    /// Parses the arguments. Without arguments, and with `--help`, the result is the usage. Kafka's tools
-    /// then end with 1.
+    /// Parses the arguments. Without arguments, or with `--help`, returns the usage with exit code 1, as
+    /// Kafka's tools do.
     ///
     /// # Errors
-    /// The end of the tool: usage, version, or an argument that is not understood.
+    /// The tool must exit, after printing the usage, the version, or an error about an invalid argument.
     pub(crate) fn parse(&'static self, args: &[String]) -> Result<Given, Exit> {
         let given = self.detect(args)?;
         if args.is_empty() || given.has(HELP.name) {
@@ -87,7 +88,7 @@ impl Syntax {
         Ok(given)
     }
 
-    /// Same as [`parse`](Self::parse), for tools that print their usage after a wrong argument.
+    /// Same as [`parse`](Self::parse), for tools that print their usage after an invalid argument.
     pub(crate) fn parse_or_usage(&'static self, args: &[String]) -> Result<Given, Exit> {
         self.parse(args).map_err(|exit| match exit {
             Exit::Uncaught(error) => self.usage(error),
@@ -130,7 +131,7 @@ impl Syntax {
         self.options.iter().chain([&HELP, &VERSION]).find(|option| option.name == name)
     }
 
-    /// Returns the end of a tool that was called wrongly: the message and all options, with exit code 1.
+    /// Returns the exit for a usage error, which prints the message and all options, with exit code 1.
     pub(crate) fn usage(&self, message: impl std::fmt::Display) -> Exit {
         Exit::refused(format!("{message}\n{}", self.help()))
     }
@@ -164,7 +165,8 @@ fn lacks_value(name: &str) -> Exception {
     Exception::of(Class::OptionParser("OptionMissingRequiredArgumentException"), text)
 }
 
-/// A single dash begins a group of one-letter options, of which Kafka's tools have none.
+/// Returns the error for an unknown option. joptsimple reads a single dash as the start of a group of
+/// one-letter options, which Kafka's tools do not have, so the error then names only the first letter.
 fn unrecognized(arg: &str, name: &str) -> Exception {
     let name: String = if arg.starts_with("--") { name.into() } else { name.chars().take(1).collect() };
     Exception::of(
@@ -251,7 +253,7 @@ impl Given {
         names.iter().filter(|name| self.has(name)).count()
     }
 
-    /// Returns the usage with the message as an error, if the options are wrong.
+    /// Fails with the message and the usage if `is_wrong` is true.
     pub(crate) fn refuse_if(&self, is_wrong: bool, message: &str) -> Result<(), Exit> {
         if is_wrong { Err(self.usage(message)) } else { Ok(()) }
     }
@@ -267,7 +269,7 @@ impl Given {
         }
     }
 
-    /// Refuses two options together. The error has the names as they are here, with or without dashes.
+    /// Fails if both options were given. The error quotes the names as passed here, with or without dashes.
     pub(crate) fn either(&self, one: &str, other: &str) -> Result<(), Exit> {
         match [one, other].iter().all(|name| self.has(name.trim_start_matches('-'))) {
             true => Err(self.usage(format_args!("Options {one} and {other} cannot be specified together."))),
@@ -278,7 +280,7 @@ impl Given {
     /// Checks that none of the options `others` was given together with `used`.
     ///
     /// # Errors
-    /// The usage, with the first pair that does not fit.
+    /// The usage, with the first conflicting pair.
     pub(crate) fn exclude(&self, used: &str, others: &[&str]) -> Result<(), Exit> {
         match others.iter().find(|other| self.has(used) && self.has(other)) {
             None => Ok(()),

@@ -1,4 +1,5 @@
-//! JSON files with partitions: `{"version": 1, "partitions": [{"topic": "a", "partition": 0}]}`.
+//! Parses the JSON files in which tools are given a list of partitions, such as `{"version": 1, "partitions":
+//! [{"topic": "a", "partition": 0}]}`.
 
 use std::{collections::BTreeMap, fs};
 
@@ -10,9 +11,9 @@ use crate::{
     java,
 };
 
-/// Class of errors in the contents of a file.
+/// Java exception class for invalid file contents.
 const OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
-/// Class of errors about missing fields and wrong types.
+/// Java exception class for missing fields and wrong types.
 const MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
 
 fn wrong(text: impl Into<String>) -> Exception {
@@ -89,18 +90,19 @@ fn parse_elections(text: &str) -> Result<Vec<TopicPartition>> {
     Err(wrong(format!("Replica election data contains duplicate partitions: [{twice}]")))
 }
 
-/// The wanted replicas of a partition.
+/// The target replica assignment of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     /// The partition.
     pub at: TopicPartition,
     /// Brokers of the replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Log dirs of the replicas, if the file names any. Their number may differ from that of the replicas.
+    /// Log directories of the replicas, if the file names any. Their number may differ from the number of
+    /// replicas.
     pub log_dirs: Option<Vec<String>>,
 }
 
-/// Reads the partitions of a file for reassignments, in their order.
+/// Reads the partitions of a reassignment file, in the order of the file.
 ///
 /// # Errors
 /// The file cannot be read, or is malformed.
@@ -120,7 +122,7 @@ fn parse_targets(text: &str) -> Result<Vec<Target>> {
     Ok(targets)
 }
 
-/// Reads the names in a file such as `{"topics": [{"topic": "a"}]}`.
+/// Reads the topic names from a file such as `{"topics": [{"topic": "a"}]}`.
 ///
 /// # Errors
 /// The file cannot be read, or is malformed.

@@ -1,4 +1,4 @@
-//! Random numbers for logins, salts and member ids.
+//! Random numbers for authentication, salts and member ids.
 
 use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 

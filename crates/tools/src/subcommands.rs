@@ -1,5 +1,5 @@
-//! Command lines with subcommands, with the rules and error texts of argparse4j. Some of Kafka's tools use
-//! it.
+//! Parses command lines that have subcommands, with the rules and error messages of argparse4j, which some of
+//! Kafka's tools use.
 //!
 //! - `--name value`, `--name=value`, `-n value` and `-n=value` are the same.
 //! - A long name can be abbreviated, as long as it stays unique.
@@ -46,7 +46,7 @@ pub(crate) struct Arg {
     help: &'static str,
 }
 
-/// The rule that says whether an option may be missing.
+/// Whether an option is required, optional, or part of a mutually exclusive group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Need {
     Optional,
@@ -62,13 +62,13 @@ pub(crate) const fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg { name, short: None, value: None, need: Need::Optional, help }
 }
 
-/// Returns an option with a value, which the help calls `value`.
+/// Returns an option that requires a value. `value` is the placeholder shown in the help.
 pub(crate) const fn setting(name: &'static str, value: &'static str, help: &'static str) -> Arg {
     Arg { name, short: None, value: Some(value), need: Need::Optional, help }
 }
 
 impl Arg {
-    /// Adds a name of one letter.
+    /// Adds a one-letter alias.
     pub(crate) const fn short(self, short: char) -> Self {
         Self { short: Some(short), ..self }
     }
@@ -96,7 +96,7 @@ impl Arg {
 
 const HELP: Arg = switch("help", "Prints this text.").short('h');
 
-/// The subcommand and options of one call.
+/// The subcommand and options parsed from one command line.
 #[derive(Debug)]
 pub(crate) struct Call {
     /// Name of the subcommand.
@@ -110,7 +110,7 @@ impl Call {
         self.found.iter().any(|(found, _)| *found == name)
     }
 
-    /// Returns the value of an option. The last one counts.
+    /// Returns the value of an option. If the option is repeated, the last value wins.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.found.iter().rev().find(|(found, _)| *found == name)?.1.as_deref()
     }
@@ -127,17 +127,18 @@ impl Call {
 pub(crate) enum Stop {
     /// The user asked for help. The text is for standard output.
     Help(String),
-    /// The arguments are wrong.
+    /// The arguments are invalid.
     Wrong {
-        /// The error, without the name of the tool.
+        /// The bare error message, without the name of the tool.
         message: String,
-        /// The error after the usage.
+        /// The full text to print: the usage, followed by the error.
         text: String,
     },
 }
 
 impl Stop {
-    /// Ends the tool. Some of Kafka's tools end with 1 after the help.
+    /// Converts this into the tool's exit. `help_code` is the exit code after the help, which is 1 for some
+    /// of Kafka's tools.
     pub(crate) fn exit(self, help_code: u8) -> Exit {
         match self {
             Self::Help(out) => Exit::Printed { code: help_code, out, err: String::new() },
@@ -150,7 +151,7 @@ impl Program {
     /// Parses the arguments.
     ///
     /// # Errors
-    /// The help, or an argument that is not understood.
+    /// The user asked for help, or an argument is invalid.
     pub(crate) fn parse(&'static self, args: &[String]) -> Result<Call, Stop> {
         let mut parser = Parser { program: self, command: None, args, found: Vec::new() };
         let Some(name) = parser.options()? else { return Err(parser.wrong("too few arguments")) };
@@ -218,7 +219,7 @@ fn usage_of(option: &Arg) -> String {
     option.value.map_or_else(|| format!("--{}", option.name), |value| format!("--{} {value}", option.name))
 }
 
-/// The state of a call that is being parsed.
+/// The state while a command line is being parsed.
 struct Parser<'a> {
     program: &'static Program,
     command: Option<&'static Command>,
@@ -238,7 +239,7 @@ impl<'a> Parser<'a> {
         Some(first)
     }
 
-    /// Reads options up to the next argument that is none, and returns that argument.
+    /// Reads options up to the next argument that is not an option, and returns that argument.
     fn options(&mut self) -> Result<Option<&'a str>, Stop> {
         let options = self.command.map_or(self.program.options, |command| command.options);
         let mut given: Vec<&Arg> = Vec::new();
@@ -268,7 +269,7 @@ impl<'a> Parser<'a> {
             given.push(option);
             self.found.push((option.name, value));
         }
-        // Without a subcommand, the tool reports that first.
+        // If the subcommand is missing, that is reported instead of any missing options.
         if next.is_some() || self.command.is_some() {
             self.complete(options, &given)?;
         }
@@ -333,7 +334,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// True for options. Negative numbers are values.
+/// True if the argument is an option. A negative number counts as a value.
 fn is_option(arg: &str) -> bool {
     arg.len() > 1 && arg.starts_with('-') && arg.parse::<f64>().is_err()
 }

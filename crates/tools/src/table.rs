@@ -13,11 +13,11 @@ pub(crate) struct Table<T> {
 /// Width of a column in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Width {
-    /// Longer texts move the rest of their own line.
+    /// A fixed width. A longer text shifts the rest of its own line to the right.
     Fixed(usize),
-    /// The column is as wide as its longest text, or this wide.
+    /// The column is as wide as its longest text, but at least this wide.
     AtLeast(usize),
-    /// The last column, without blanks after the text.
+    /// No padding, for the last column.
     Open,
 }
 

@@ -197,7 +197,7 @@ class Corrupter(Extension):
     def _check(self, victim: Node, partitions: list[Partition]) -> None:
         self.originals.until_stored(partitions, victim)
         self.originals.until_in_sync()
-        if rot.lines(victim, "The index store", "is damaged") or rot.lines(victim, "does not vote"):
+        if rot.lines(victim, "The index store", "is corrupt") or rot.lines(victim, "does not vote"):
             self.cluster.until_voting(victim)
         self._elect_preferred()
         self.originals.until_healed(partitions, victim, None)

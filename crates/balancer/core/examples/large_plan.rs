@@ -1,7 +1,7 @@
 //! Measures plans for 100,000 partitions: `cargo run --release -p ottla-balancer-core --example large_plan`.
 //!
-//! The bound is the bytes of leaving brokers, plus a mean share for each new one. Racks can make shares
-//! smaller, so a ratio can be below 1.
+//! The bytes moved are compared with a lower bound: the bytes on leaving brokers, plus an average share for
+//! each new broker. Racks can make these shares smaller, so the ratio can be below 1.
 #![expect(clippy::disallowed_methods, reason = "a measurement needs a clock")]
 
 #[expect(dead_code, reason = "the tests use the rest")]
@@ -57,7 +57,8 @@ fn main() {
     for (sizes, size) in [("equal", equal), ("unequal", unequal)] {
         for racks in [1, 3, 5] {
             let what = |case| format!("{case}, {sizes} sizes, {racks} racks");
-            // Random starts of topics leave differences. These must not count as the cost of a case.
+            // Topics start at random brokers, which leaves some imbalance. It is removed first, so that it
+            // does not count toward the cost of a scenario.
             let settled = |old, all| {
                 let mut cluster = cluster(old, all, racks, size);
                 let new = cluster.brokers.split_off(old as usize);

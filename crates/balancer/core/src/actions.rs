@@ -1,4 +1,4 @@
-//! Requests that the rules want to send.
+//! The admin requests that the core tells its driver to send.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ pub struct Actions {
     pub dirs: Vec<(NodeId, TopicPartition, String)>,
     /// AlterPartitionReassignments: the new replicas. `None` cancels a reassignment.
     pub reassignments: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
-    /// The same, for partitions whose replication factor may change.
+    /// Like `reassignments`, but for partitions whose replication factor may change.
     pub resizes: Vec<(TopicPartition, Option<Vec<NodeId>>)>,
     /// ElectLeaders: partitions that get their preferred leader.
     pub elections: Vec<TopicPartition>,
 }
 
-/// A change of one configuration key.
+/// A change of one dynamic config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The topic or broker.
@@ -30,7 +30,7 @@ pub struct Setting {
     pub value: Option<String>,
 }
 
-/// The owner of a configuration.
+/// The resource that a config belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     /// A topic, by name.

@@ -1,4 +1,4 @@
-//! The cluster at one moment, as Kafka's admin requests show it.
+//! A snapshot of the cluster, as Kafka's admin requests show it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -6,7 +6,7 @@ use ottla_types::{NodeId, TopicId};
 
 use crate::Load;
 
-/// All brokers and partitions. Parts come from different nodes, so they may contradict each other.
+/// All brokers and partitions. The data comes from several nodes, so it may be inconsistent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// Brokers, sorted by id. A broker that has replicas is included, even if it is not registered.
@@ -24,33 +24,34 @@ pub struct Broker {
     pub rack: Option<String>,
     /// True if the broker is not fenced, and has described its log dirs.
     pub running: bool,
-    /// Log dirs. Empty unless the broker runs.
+    /// Log directories. Empty unless the broker is running.
     pub dirs: Vec<Dir>,
-    /// Limits of replication that are set dynamically for this broker.
+    /// The replication throttle rates that are set dynamically for this broker.
     pub rates: Rates,
 }
 
-/// A log dir.
+/// A log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dir {
     /// Absolute path.
     pub path: String,
-    /// Size of its file system in bytes. 0 if it is unknown: then the dir has no limit.
+    /// Size of its file system in bytes, or 0 if unknown, in which case no disk limit applies.
     pub total_bytes: u64,
     /// Usable bytes of its file system.
     pub free_bytes: u64,
-    /// True if the dir accepts no new replicas (KIP-1066).
+    /// True if the directory accepts no new replicas (KIP-1066).
     pub cordoned: bool,
-    /// True if the dir has failed.
+    /// True if the directory has failed.
     pub offline: bool,
 }
 
-/// Limits of a broker in bytes per second (KIP-73, KIP-113), in the order of [`Rates::KEYS`].
+/// A broker's throttle rates in bytes per second (KIP-73, KIP-113), in the order of [`Rates::KEYS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates(pub [Option<u64>; 3]);
 
 impl Rates {
-    /// Configuration keys: bytes sent, bytes fetched, and bytes copied between log dirs.
+    /// The configs that limit the bytes sent, the bytes fetched, and the bytes copied between log
+    /// directories.
     pub const KEYS: [&str; 3] = [
         "leader.replication.throttled.rate",
         "follower.replication.throttled.rate",
@@ -70,11 +71,11 @@ impl Rates {
 pub struct Throttled(pub [String; 2]);
 
 impl Throttled {
-    /// Configuration keys: replicas that send, and replicas that fetch.
+    /// The configs that list the throttled leader replicas and follower replicas.
     pub const KEYS: [&str; 2] =
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-    /// True if the value of such a key has entries of the balancer.
+    /// True if the value of one of these configs contains entries that the balancer has added.
     #[must_use]
     pub fn is_own(list: &str) -> bool {
         crate::throttle::is_own_list(list)
@@ -109,8 +110,8 @@ pub struct Partition {
     pub adding: Vec<NodeId>,
     /// Brokers that a reassignment removes.
     pub removing: Vec<NodeId>,
-    /// Bytes that a new replica must copy: the leader's local log. Bytes that are only in the bucket do not
-    /// count.
+    /// Bytes that a new replica must copy, which is the size of the leader's local log. Bytes that are only
+    /// in remote storage do not count.
     pub bytes: u64,
     /// Bytes that producers write per second.
     pub traffic: u64,
@@ -121,13 +122,14 @@ pub struct Partition {
 pub struct Replica {
     /// The broker that has the replica.
     pub broker: NodeId,
-    /// True if it is in the in-sync set.
+    /// True if it is in the ISR.
     pub in_sync: bool,
-    /// Position of its log dir in [`Broker::dirs`]. `None` if the broker has not reported the replica.
+    /// Index of its log directory in [`Broker::dirs`], or `None` if the broker has not reported the replica.
     pub dir: Option<usize>,
     /// Bytes of its local log.
     pub bytes: u64,
-    /// While it moves to another log dir of its broker: the position of that dir, and the bytes there.
+    /// While it moves to another log directory of its broker: the index of that directory, and the bytes
+    /// copied so far.
     pub future: Option<(usize, u64)>,
 }
 
@@ -168,17 +170,18 @@ impl Cluster {
 }
 
 impl Broker {
-    /// True if the broker runs, and all of its working log dirs are cordoned.
+    /// True if the broker is running and all of its online log directories are cordoned.
     #[must_use]
     pub fn is_cordoned(&self) -> bool {
-        // A hung disk looks offline for a while, which is no reason to empty its broker.
+        // At least one directory must be cordoned, because a hung disk looks offline for a while, which is no
+        // reason to drain its broker.
         self.dirs.iter().any(|dir| dir.cordoned) && self.dirs.iter().all(|dir| dir.cordoned || dir.offline)
     }
 }
 
 impl Dir {
-    /// Returns the bytes that may be added before `percent` of the file system are used. Negative above this
-    /// limit.
+    /// Returns the bytes that can be added before the file system is `percent` full. The result is negative
+    /// if it is already above this limit.
     #[must_use]
     pub fn room(&self, percent: u8) -> i64 {
         if self.total_bytes == 0 {
@@ -213,7 +216,7 @@ impl Partition {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// True during a reassignment, or while a replica moves to another log dir.
+    /// True during a reassignment, or while a replica moves to another log directory.
     #[must_use]
     pub fn is_moving(&self) -> bool {
         self.is_reassigned() || self.replicas.iter().any(|replica| replica.future.is_some())

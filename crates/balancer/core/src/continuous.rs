@@ -1,8 +1,13 @@
-//! Balances a cluster without a command: decides when to plan, and which brokers are given up.
+//! The continuous balancer, which decides when to make a plan, and when the replicas of a failed broker or
+//! log directory count as lost.
 //!
-//! Three rules prevent oscillation. A carried out plan needs no further one. A plan waits until the brokers
-//! have not changed for an interval. A partition moves at most once a day for bytes or traffic.
-//! The replacement of lost replicas waits for none of this.
+//! Three rules prevent oscillation:
+//!
+//! - Once a plan has been carried out, planning again yields no moves.
+//! - No plan is made until the brokers have been unchanged for one interval.
+//! - A partition moves at most once a day to balance bytes or traffic.
+//!
+//! Lost replicas are replaced regardless of these rules.
 
 mod outages;
 
@@ -16,12 +21,14 @@ use ottla_types::{Millis, NodeId, TopicId};
 use crate::{Actions, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, plan};
 pub use outages::{OutageKind, OutageStarts, Outages};
 
-/// Time after a move in which its partition does not move for bytes or traffic, in milliseconds.
+/// Time after a move during which its partition is not moved again to balance bytes or traffic, in
+/// milliseconds.
 const PINNED_MS: i64 = 24 * 3_600_000;
-/// Intervals without a plan after an operator has cancelled a move.
+/// Number of intervals in which no plan is made after an operator has cancelled a move.
 const INTERVALS_AFTER_CANCEL: i64 = 60;
-/// Time without a plan after moves that relieve a disk, in milliseconds. The disk looks as full as before
-/// until the files of the replicas are deleted. Kafka's brokers wait a minute for that by default.
+/// Time in which no plan is made after moves that relieve a full disk, in milliseconds. The disk looks as
+/// full as before until the files of the moved replicas are deleted, which Kafka's brokers delay by a minute
+/// by default.
 const AFTER_RELIEF_MS: i64 = 75_000;
 
 /// The settings `ottla.balance.*`.
@@ -31,7 +38,8 @@ pub struct Policy {
     pub enabled: bool,
     /// Time between two plans, in milliseconds.
     pub interval_ms: i64,
-    /// Time after which a broker that is down, or an offline log dir, is given up, in milliseconds.
+    /// Time after which the replicas on a broker that is down, or in an offline log directory, count as lost,
+    /// in milliseconds.
     pub broker_timeout_ms: i64,
     /// See [`Goals::disk_limit_percent`].
     pub disk_limit_percent: u8,
@@ -48,35 +56,37 @@ pub struct Report {
     pub actions: Actions,
     /// New values for the stored [`Outages`]. No move depends on the success of that write.
     pub outages: Option<OutageStarts>,
-    /// State of the moves. During a pause, it includes those of a plan that cannot begin.
+    /// Progress of the moves. During a pause, it includes the moves of a plan that cannot begin.
     pub progress: Progress,
-    /// The plan that this step has begun.
+    /// The plan that began in this step.
     pub begun: Option<Plan>,
-    /// The way in which a plan has ended in this step.
+    /// How the current plan ended, if it ended in this step.
     pub ended: Option<End>,
     /// Goals that the latest plan could not reach.
     pub problems: Vec<Problem>,
     /// See [`Plan::nearly_full`].
     pub nearly_full: Vec<NodeId>,
-    /// Brokers that have been down for too long.
+    /// Brokers that have been down for so long that their replicas count as lost.
     pub given_up: BTreeSet<NodeId>,
-    /// Brokers with a log dir that has been offline for too long.
+    /// Brokers with a log directory that has been offline for so long that its replicas count as lost.
     pub failed_dirs: BTreeSet<NodeId>,
     /// True if the next step should come soon, instead of after an interval.
     pub is_busy: bool,
 }
 
-/// The memory of the continuous balancer. Another broker can take over without it.
+/// The in-memory state of the continuous balancer. Another broker can take over without it.
 #[derive(Debug, Default)]
 pub struct Continuous {
     mover: Mover,
-    /// The rest after the plan that runs, in milliseconds. `None` if no plan runs.
+    /// Minimum delay between the end of the running plan and the next plan, in milliseconds. `None` if no
+    /// plan is running.
     rest_ms: Option<i64>,
     /// Earliest time of the next plan.
     next_plan: Option<Millis>,
     /// Earliest time of the next plan for lost replicas.
     next_urgent_plan: Option<Millis>,
-    /// Each broker's id, whether it or a log dir is given up, and which of its log dirs accept replicas.
+    /// For each broker: its id, whether it or one of its log directories counts as lost, and which of its log
+    /// directories accept replicas.
     members: Vec<(NodeId, bool, Vec<bool>)>,
     seen: outages::Seen,
     moved: BTreeMap<(TopicId, i32), Millis>,
@@ -92,7 +102,7 @@ impl Continuous {
         self.mover.failed();
     }
 
-    /// Looks at a new survey. Returns the requests to send.
+    /// Processes a new cluster snapshot, and returns the requests to send.
     pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: &Outages, now: Millis) -> Report {
         let Policy { disk_limit_percent, keeps_racks, .. } = *policy;
         let mut goals = Goals { disk_limit_percent, keeps_racks, ..Goals::default() };
@@ -145,7 +155,7 @@ impl Continuous {
         }
     }
 
-    /// Begins a plan for lost replicas, at most once in an interval.
+    /// Begins a plan that replaces lost replicas, at most once per interval.
     fn replace_lost(
         &mut self,
         cluster: &Cluster,
@@ -158,7 +168,7 @@ impl Continuous {
         }
         let plan = self.mover.replace_lost(cluster, goals)?;
         self.next_urgent_plan = Some(now.plus(policy.interval_ms));
-        // Only a full plan knows the other problems.
+        // Problems of other kinds are kept, because only a full plan can tell whether they still exist.
         self.problems.retain(|old| {
             plan.moves.is_empty() && plan.problems.iter().all(|new| discriminant(new) != discriminant(old))
         });
@@ -170,7 +180,7 @@ impl Continuous {
         Some(plan)
     }
 
-    /// Makes a plan, and begins it unless moves pause.
+    /// Makes a plan, and begins it unless moves are paused.
     fn plan(&mut self, cluster: &Cluster, goals: &Goals, pauses: bool, now: Millis) -> Option<Plan> {
         let plan = plan(cluster, goals);
         self.problems.clone_from(&plan.problems);
@@ -191,7 +201,8 @@ impl Continuous {
         self.next_plan = self.next_plan.max(Some(at));
     }
 
-    /// Drops the plan if brokers or their log dirs have changed. Brokers that join together get one plan.
+    /// If brokers or their log directories have changed, drops the plan and delays the next one until
+    /// `settled`, so that brokers that join at about the same time are covered by one plan.
     fn notice_members(&mut self, cluster: &Cluster, goals: &Goals, settled: Millis) {
         let members = cluster.brokers.iter().map(|broker| {
             let accepts = broker.dirs.iter().map(|dir| !dir.cordoned && !dir.offline);

@@ -1,6 +1,7 @@
-//! Faults as moves see them. A fault that may pass pauses the moves. One that is given up has lost replicas.
+//! How failures of brokers and log directories affect moves.
 //!
-//! A move that replaces a lost replica never pauses (ADR 0064).
+//! A failure that may be transient pauses the moves. Once the [`Goals`] declare it permanent, the affected
+//! replicas are *lost*, and the moves that replace them are never paused (ADR 0064).
 
 use std::{collections::BTreeSet, fmt};
 
@@ -15,7 +16,7 @@ pub enum Pause {
     BrokerDown(NodeId),
     /// The replica of a partition on this broker is not in sync.
     NotInSync(TopicPartition, NodeId),
-    /// Another tool moves this partition.
+    /// Another tool is moving this partition.
     OtherMove(TopicPartition),
     /// The move of this partition waits for a lost replica, which no broker can replace.
     NoReplacement(TopicPartition),
@@ -26,10 +27,11 @@ impl fmt::Display for Pause {
         match self {
             Self::BrokerDown(id) => write!(
                 f,
-                "broker {id} is down or cut off. Bring it back, or give it up with: ottla cluster drain {id}"
+                "broker {id} is down or unreachable. Bring it back, or drain it with: ottla cluster \
+                 drain {id}"
             ),
             Self::NotInSync(name, id) => write!(f, "the replica of {name} on broker {id} is not in sync"),
-            Self::OtherMove(name) => write!(f, "another tool moves {name}"),
+            Self::OtherMove(name) => write!(f, "another tool is moving {name}"),
             Self::NoReplacement(name) => write!(
                 f,
                 "the move of {name} waits for a lost replica. Add a broker with free space to its rack, or \
@@ -40,23 +42,25 @@ impl fmt::Display for Pause {
 }
 
 impl Broker {
-    /// True if a log dir has failed or hangs. Admin requests show both as offline.
+    /// True if a log directory has failed or hangs. Admin requests show both as offline.
     pub(crate) fn has_offline_dir(&self) -> bool {
         self.dirs.iter().any(|dir| dir.offline)
     }
 }
 
 impl Cluster {
-    /// Returns the brokers with a log dir that has failed or hangs.
+    /// Returns the brokers with a log directory that has failed or hangs.
     #[must_use]
     pub fn with_offline_dirs(&self) -> BTreeSet<NodeId> {
         self.brokers.iter().filter(|broker| broker.has_offline_dir()).map(|broker| broker.id).collect()
     }
 
-    /// True if a replica is on a dead broker or in an offline log dir, and the goals give that up.
+    /// True if a replica is on a dead broker or in an offline log directory, and the goals declare that
+    /// failure permanent.
     pub(crate) fn is_lost(&self, goals: &Goals, partition: &Partition, replica: &Replica) -> bool {
         let id = replica.broker;
-        // An offline dir lists no logs. Its replicas of idle partitions may still be in the in-sync sets.
+        // An offline directory lists no logs, which is how its replicas are recognized. The ISR does not
+        // tell, because replicas of idle partitions may still be in it.
         let is_missing = replica.dir.is_none() && partition.leader != id;
         let has_failed =
             goals.failed_dirs.contains(&id) && self.broker(id).is_some_and(Broker::has_offline_dir);
@@ -68,19 +72,20 @@ impl Cluster {
         partition.replicas.iter().filter(|it| self.is_lost(goals, partition, it)).map(|it| it.broker)
     }
 
-    /// Returns the number of a partition's replicas that work.
+    /// Returns the number of a partition's healthy replicas. See [`Self::works`].
     pub(crate) fn copies(&self, partition: &Partition) -> usize {
         partition.replicas.iter().filter(|it| self.works(it)).count()
     }
 
-    /// True if a replica is in sync, and neither its broker nor its log dir has failed.
+    /// True if a replica is in sync, and neither its broker nor its log directory has failed.
     pub(crate) fn works(&self, replica: &Replica) -> bool {
         let has_log =
             |broker: &Broker| broker.running && (replica.dir.is_some() || !broker.has_offline_dir());
         replica.in_sync && self.broker(replica.broker).is_some_and(has_log)
     }
 
-    /// True if a reassignment has made its copies, and only waits for an old replica that does not work.
+    /// True if all new replicas of a reassignment have caught up, and it only waits for an unhealthy old
+    /// replica that is part of its target.
     pub(crate) fn is_parked(&self, partition: &Partition) -> bool {
         let failing = || partition.replicas.iter().filter(|it| !self.works(it)).map(|it| it.broker);
         partition.is_reassigned()
@@ -88,15 +93,18 @@ impl Cluster {
             && failing().any(|id| !partition.removing.contains(&id))
     }
 
-    /// True if a reassignment cannot end: it is parked, or a broker of its target is down.
+    /// True if a reassignment cannot complete, because it [is parked](Self::is_parked) or a broker of its
+    /// target is down.
     pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
         self.is_parked(partition)
             || (partition.is_reassigned() && partition.target().any(|id| !self.runs(id)))
     }
 
-    /// Returns a fault for which moves wait, unless they are urgent. Faults that only moves can end do not
-    /// count: lost replicas, those on leaving brokers, and those in log dirs that are cordoned or above their
-    /// limit. A partition without a leader does not count either, because a pause cannot help it.
+    /// Returns the failure, if any, that pauses all moves except urgent ones.
+    ///
+    /// Problems that only moves can solve cause no pause: lost replicas, replicas on leaving brokers, and
+    /// replicas in log directories that are cordoned or above their limit. Neither does a partition without a
+    /// leader, because pausing cannot help it.
     #[must_use]
     pub fn pause(&self, goals: &Goals) -> Option<Pause> {
         let must_leave = |replica: &Replica| {

@@ -1,4 +1,5 @@
-//! Tells whether a node may stop. `ottla-diagnosis` judges the present health.
+//! Decides whether a node can be stopped safely. The cluster's current health is assessed by
+//! `ottla-diagnosis`.
 
 use ottla_types::{NodeId, TopicPartition};
 
@@ -18,13 +19,13 @@ pub struct Quorum {
 pub struct Voter {
     /// Node id.
     pub id: NodeId,
-    /// Records that it lacks.
+    /// Number of records by which it is behind the leader.
     pub lag: i64,
     /// True if it had all records a moment ago.
     pub current: bool,
 }
 
-/// The partitions that the stop of a broker would harm. Each is in one list at most.
+/// The partitions that stopping a broker would harm. Each is in at most one list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dependents {
     /// Partitions that would have no leader.
@@ -40,8 +41,8 @@ impl Topic {
         TopicPartition { topic: self.name.clone(), partition: partition.index }
     }
 
-    /// Returns the in-sync replicas that a partition needs. These are at most all replicas, without new ones
-    /// that still catch up.
+    /// Returns the number of in-sync replicas that a partition needs: `min.insync.replicas`, capped at the
+    /// number of replicas, not counting new ones that are still catching up.
     fn minimum(&self, partition: &Partition) -> usize {
         let counted =
             partition.replicas.iter().filter(|it| it.in_sync || !partition.adding.contains(&it.broker));
@@ -50,7 +51,7 @@ impl Topic {
 }
 
 impl Cluster {
-    /// True if the broker runs.
+    /// True if the broker is running.
     #[must_use]
     pub fn runs(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|broker| broker.running)
@@ -89,7 +90,7 @@ impl Cluster {
 }
 
 impl Quorum {
-    /// True if a majority of the voters is current, also without this node.
+    /// True if a majority of the voters is caught up even without this node.
     #[must_use]
     pub fn survives_without(&self, id: NodeId) -> bool {
         let others = self.voters.iter().filter(|voter| voter.current && voter.id != id);

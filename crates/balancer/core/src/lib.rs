@@ -1,7 +1,8 @@
-//! Rules of the balancer. Pure: no I/O, no clock, no random numbers (ADR 0033).
+//! The balancer's decision logic, without I/O, clock or random numbers (ADR 0033).
 //!
-//! A driver surveys a [`Cluster`] again and again. [`plan`] finds the moves. A [`Mover`] compares them with
-//! each survey, and returns the [`Actions`] to send. [`Continuous`] does both without a command.
+//! A driver repeatedly takes a snapshot of the [`Cluster`]. [`plan`] computes the moves, and a [`Mover`]
+//! compares them with each snapshot and returns the [`Actions`] to send. [`Continuous`] does both
+//! automatically, without an operator's command.
 
 mod actions;
 mod cluster;

@@ -1,7 +1,7 @@
 //! Carries out a plan: starts a few moves at a time, throttles them, and elects the new leaders.
 //!
-//! The cluster holds all lasting state. A new mover adopts the moves that the balancer's throttle names. So
-//! its process may end at any time.
+//! All durable state is in the cluster itself: a new mover recognizes the running moves by the balancer's
+//! entries in the throttle lists, and adopts them. The mover's process can therefore exit at any time.
 
 mod moves;
 mod running;
@@ -20,14 +20,14 @@ use slots::Slots;
 /// Limits for moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes per second that each broker may send and fetch for moves, beyond those that producers write to
-    /// these partitions. `None` for no limit.
+    /// Bytes per second that each broker may send and fetch for moves, in addition to what producers write to
+    /// the moving partitions. `None` means no limit.
     pub throttle: Option<u64>,
-    /// Copies that a broker sends or receives at a time.
+    /// Maximum number of replica copies that a broker sends or receives concurrently.
     pub moves_per_broker: usize,
 }
 
-/// The way in which a plan ended, the mildest first.
+/// How a plan ended, in order of increasing severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     /// All moves are done.
@@ -46,9 +46,9 @@ pub enum End {
 pub struct Progress {
     /// Moves that have finished since the mover was created.
     pub finished: usize,
-    /// Moves that run.
+    /// Number of running moves.
     pub running: usize,
-    /// Moves that run or wait.
+    /// Number of running and waiting moves.
     pub moves_left: usize,
     /// Bytes that these moves must still copy.
     pub bytes_left: u64,
@@ -58,29 +58,29 @@ pub struct Progress {
     pub end: Option<End>,
 }
 
-/// Moves that wait and run.
+/// Executes the moves of a plan, and tracks which are waiting and which are running.
 #[derive(Debug, Default)]
 pub struct Mover {
     waiting: VecDeque<Move>,
     running: BTreeMap<TopicPartition, Running>,
     /// The rate that this mover has last set for each broker; `None` for no limit.
     rates: BTreeMap<NodeId, Option<u64>>,
-    /// Partitions of this plan whose start was part of a failed step.
+    /// Partitions of this plan whose move was started in a step that failed.
     refused: BTreeSet<TopicPartition>,
     end: End,
     finished: usize,
 }
 
 impl Mover {
-    /// Takes the moves of a new plan, in place of those that wait.
+    /// Replaces the waiting moves with those of a new plan.
     pub fn begin(&mut self, moves: Vec<Move>) {
         self.waiting = moves.into();
         self.refused.clear();
         self.end = End::Done;
     }
 
-    /// Plans for lost replicas that no move replaces, without a wait for the running moves. The plan's moves
-    /// take the place of those that wait. `None` if no plan is needed, or if the mover stops.
+    /// Makes a plan for lost replicas that no move is replacing yet, without waiting for the running moves.
+    /// Its moves replace the waiting ones. Returns `None` if no plan is needed, or if the mover is stopping.
     pub fn replace_lost(&mut self, cluster: &Cluster, goals: &Goals) -> Option<Plan> {
         let needs_move = cluster.partitions().any(|(topic, partition)| {
             cluster.lost(goals, partition).next().is_some()
@@ -104,7 +104,7 @@ impl Mover {
         self.waiting.iter().any(|one| one.is_urgent(cluster, goals))
     }
 
-    /// True if moves remain, but all have made their copies. They wait for replicas that do not work.
+    /// True if moves remain, but all of them have finished copying and only wait for unhealthy replicas.
     #[must_use]
     pub fn is_parked(&self, cluster: &Cluster) -> bool {
         let is_parked = |run: &Running| {
@@ -114,14 +114,15 @@ impl Mover {
         self.waiting.is_empty() && !self.running.is_empty() && self.running.values().all(is_parked)
     }
 
-    /// True if moves remain, but none can end before a broker or a replica works again.
+    /// True if moves remain, but none can complete until a broker or a replica recovers.
     #[must_use]
     pub fn is_blocked(&self, cluster: &Cluster) -> bool {
         let mut running = self.running.values();
         self.waiting.is_empty() && !self.running.is_empty() && running.all(|run| run.is_blocked(cluster))
     }
 
-    /// True if the goal is a replication factor, and no pause holds back the moves for it.
+    /// True if the goal is to change a replication factor, and a pause does not delay the moves for that
+    /// goal.
     #[must_use]
     pub fn ignores_pause(&self, cluster: &Cluster, goals: &Goals) -> bool {
         // Dropped moves need a new plan, which waits for the running moves of all topics.
@@ -140,7 +141,7 @@ impl Mover {
         self.end == End::Outdated
     }
 
-    /// Drops the moves that wait. The running ones go on.
+    /// Drops the waiting moves, and lets the running ones continue.
     pub fn outdate(&mut self) {
         if !self.waiting.is_empty() {
             self.give_up(End::Outdated);
@@ -152,8 +153,8 @@ impl Mover {
         self.waiting.retain(|one| one.reason != Reason::Leaders);
     }
 
-    /// Drops the moves that wait. The next steps cancel the running ones. A move that cannot be cancelled
-    /// goes on without this mover.
+    /// Drops the waiting moves, and makes the next steps cancel the running ones. A move that cannot be
+    /// cancelled continues without this mover.
     pub fn stop(&mut self) {
         self.give_up(End::Stopped);
     }
@@ -175,7 +176,7 @@ impl Mover {
         }
     }
 
-    /// Compares the moves with a new survey. Returns the requests to send.
+    /// Compares the moves with a new cluster snapshot, and returns the requests to send.
     pub fn step(
         &mut self,
         cluster: &Cluster,
@@ -205,10 +206,10 @@ impl Mover {
         (actions, progress)
     }
 
-    /// Takes over the balancer's moves that this mover does not know. Returns a partition that another tool
-    /// moves.
+    /// Adopts the balancer's running moves that this mover does not know yet. Returns a partition that
+    /// another tool is moving, if any.
     fn adopt(&mut self, cluster: &Cluster, goals: &Goals, now: Millis) -> Option<TopicPartition> {
-        // A move that `failed` has put back may be running.
+        // A move that `failed` put back into the queue may have started nevertheless.
         for planned in std::mem::take(&mut self.waiting) {
             let is_same = |now: &Partition| now.is_moving() && now.target().eq(planned.to.iter().copied());
             if planned.find(cluster).is_some_and(is_same) && !self.running.contains_key(&planned.name()) {
@@ -231,8 +232,8 @@ impl Mover {
         other
     }
 
-    /// Ends the moves that are over. Returns whether another tool seems to have changed a move, and a
-    /// partition whose move is stuck.
+    /// Checks the running moves, and removes those that have ended. Returns whether another tool seems to
+    /// have changed a move, and a partition whose move is stuck.
     fn follow(
         &mut self,
         cluster: &Cluster,
@@ -261,12 +262,14 @@ impl Mover {
         (doubts, stuck)
     }
 
-    /// Sorts the urgent moves to the front, those of partitions with the fewest copies first.
+    /// Sorts the urgent moves to the front, beginning with the partitions that have the fewest healthy
+    /// replicas.
     fn put_urgent_first(&mut self, cluster: &Cluster, goals: &Goals) {
         self.waiting.make_contiguous().sort_by_cached_key(|one| match one.find(cluster) {
             Some(partition) if one.is_urgent(cluster, goals) => {
-                // A survey does not show that a dead broker is cordoned or unregistered. The controller then
-                // refuses each move that keeps this broker, and these moves must not take all slots.
+                // A snapshot does not show whether a dead broker is cordoned or unregistered. If it is, the
+                // controller rejects every move that keeps this broker. Such moves go last, so that they do
+                // not take all slots.
                 let is_refused =
                     self.refused.contains(&one.name()) && one.to.iter().any(|id| !cluster.runs(*id));
                 (is_refused, cluster.copies(partition))
@@ -292,7 +295,7 @@ impl Mover {
                 self.waiting.push_back(planned);
                 continue;
             }
-            // The topic may be deleted.
+            // The topic may have been deleted.
             let Some(partition) = planned.find(cluster) else { continue };
             let is_unchanged = partition.brokers().eq(planned.from.iter().copied());
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
@@ -309,7 +312,7 @@ impl Mover {
         }
         let urgent_starves = !slots.will_free_urgent() && self.has_urgent_waiting(cluster, goals);
         if (self.running.is_empty() && !pauses) || urgent_starves {
-            // No slot will become free, so the waiting moves do not fit the cluster any more.
+            // No slot will become free, which means that the waiting moves no longer fit the cluster.
             self.outdate();
         }
     }

@@ -6,20 +6,22 @@ use ottla_types::{NodeId, TopicId};
 
 use crate::FewerRacks;
 
-/// Wishes for a plan.
+/// The goals and constraints of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Goals {
-    /// Highest use of a file system, in percent. No replica goes to a dir that would be above it.
+    /// Maximum usage of a file system, in percent. No replica is moved to a directory that would then exceed
+    /// it.
     pub disk_limit_percent: u8,
-    /// Brokers that must lose all replicas. They may be down. Cordoned brokers need not be named.
+    /// Brokers to drain, which may be down. Cordoned brokers are drained without being listed.
     pub leaving: BTreeSet<NodeId>,
     /// True if only partitions with a replica on `leaving` are copied. Others may only get another leader.
     pub only_leaving: bool,
     /// Partitions that must not move for [`Reason::Bytes`] or [`Reason::Traffic`], by topic id and index.
     pub pinned: BTreeSet<(TopicId, i32)>,
-    /// Brokers whose offline log dirs are given up. Other brokers get the replicas of these dirs.
+    /// Brokers whose offline log directories count as lost. Their replicas are recreated on other brokers.
     pub failed_dirs: BTreeSet<NodeId>,
-    /// True if no move may give up racks. Such a replica stays, and the plan names the problem.
+    /// True if no move may reduce a partition's rack diversity. The replica then stays, and the plan reports
+    /// the problem.
     pub keeps_racks: bool,
     /// If set, the plan only changes the number of this topic's replicas.
     pub factor: Option<Factor>,
@@ -58,11 +60,11 @@ impl Default for Goals {
 /// Moves that lead to a better cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// At most one move for each partition, sorted by reason. Partitions with fewer copies come first.
+    /// At most one move for each partition, sorted by reason, and then by the number of healthy replicas.
     pub moves: Vec<Move>,
-    /// Set if moves give up racks. Then the plan needs a consent of its own.
+    /// Set if moves reduce rack diversity, in which case the plan needs the operator's explicit consent.
     pub fewer_racks: Option<FewerRacks>,
-    /// Brokers that lose replicas, because their log dir is offline.
+    /// Brokers that lose replicas because their log directory is offline.
     pub failed_dirs: BTreeSet<NodeId>,
     /// Goals that the plan cannot reach. One entry stands for all partitions with this problem.
     pub problems: Vec<Problem>,
@@ -89,9 +91,10 @@ pub struct Move {
     pub from: Vec<NodeId>,
     /// The replicas after. Equal to `from` if only a log dir or the leader changes.
     pub to: Vec<NodeId>,
-    /// Paths of log dirs: for each replica that changes its dir, and each new one on a broker with several.
+    /// The destination log directory of each replica that changes its directory, and of each new replica on a
+    /// broker that has several.
     pub dirs: Vec<(NodeId, String)>,
-    /// Bytes to copy, for all new replicas and dirs together.
+    /// Total bytes to copy, for all new replicas and directory changes.
     pub bytes: u64,
     /// The most urgent goal that needs the move.
     pub reason: Reason,
@@ -100,19 +103,19 @@ pub struct Move {
 /// The goal that needs a move, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// A replica is on a dead broker or in an offline log dir, and is given up.
+    /// A replica is on a dead broker or in an offline log directory, and must be replaced.
     Lost,
     /// The topic gets another replication factor.
     Factor,
-    /// A replica is on a leaving broker, or in a cordoned log dir.
+    /// A replica is on a leaving broker, or in a cordoned log directory.
     Leaving,
-    /// Replicas share a rack without need.
+    /// Replicas share a rack unnecessarily.
     Racks,
     /// A disk is above its limit.
     Disk,
-    /// Brokers or log dirs have different numbers of replicas, of all topics or of one.
+    /// Brokers or log directories have different numbers of replicas, in total or of one topic.
     Replicas,
-    /// Brokers or log dirs hold different numbers of bytes.
+    /// Brokers or log directories hold different numbers of bytes.
     Bytes,
     /// Brokers receive different numbers of bytes per second.
     Traffic,
@@ -141,7 +144,7 @@ pub enum Problem {
         /// Number of brokers that accept replicas.
         brokers: usize,
     },
-    /// Replicas cannot leave, because no allowed log dir has room below its limit.
+    /// Replicas cannot leave, because no eligible log directory has enough free space below its limit.
     NoRoom {
         /// Number of such partitions.
         partitions: usize,
@@ -155,7 +158,7 @@ pub enum Problem {
         /// Topic of one of them.
         topic: Arc<str>,
     },
-    /// Replicas stay, because their moves would give up racks. See [`Goals::keeps_racks`].
+    /// Replicas stay, because moving them would reduce rack diversity. See [`Goals::keeps_racks`].
     Racks(FewerRacks),
     /// A replication factor is below `min.insync.replicas`.
     BelowMinimum {
@@ -168,12 +171,12 @@ pub enum Problem {
     DiskAboveLimit {
         /// The disk's broker.
         broker: NodeId,
-        /// Path of the log dir.
+        /// Path of the log directory.
         path: String,
     },
 }
 
-/// The work of one broker.
+/// The load of one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// Node id.
@@ -213,19 +216,21 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Returns a message whose suggested commands begin with `program`, which has the user's connection options.
+/// Replaces `ottla cluster` in the commands that a message suggests with `program`, which includes the user's
+/// connection options.
 pub fn with_program(message: impl fmt::Display, program: &str) -> String {
     message.to_string().replace("ottla cluster ", &format!("{program} "))
 }
 
-/// Commands and the continuous balancer take the disk limit from different places.
+/// Messages name both places where the disk limit is set, because commands and the continuous balancer use
+/// different ones.
 const DISK_LIMIT: &str = "--disk-limit (for automatic moves: ottla.balance.disk.limit.percent)";
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let stuck = |partitions: usize, topic: &str| match partitions {
             1 => format!("A partition of topic {topic} cannot move"),
-            _ => format!("{partitions} partitions cannot move, for example of topic {topic}"),
+            _ => format!("{partitions} partitions cannot move, for example in topic {topic}"),
         };
         match self {
             Self::TooFewBrokers { partitions, topic, factor, brokers } => write!(
@@ -241,7 +246,7 @@ impl fmt::Display for Problem {
             ),
             Self::NoRoom { partitions, topic } => write!(
                 f,
-                "{}. No log directory has room below the disk limit. Add disks or brokers, or raise \
+                "{}. No log directory has space below the disk limit. Add disks or brokers, or raise \
                  {DISK_LIMIT}.",
                 stuck(*partitions, topic)
             ),
@@ -254,7 +259,8 @@ impl fmt::Display for Problem {
             Self::Racks(racks) => {
                 write!(
                     f,
-                    "Some moves would give up racks. {racks} Add a broker with free space to the missing rack."
+                    "Some moves would reduce rack diversity. {racks} Add a broker with free space to the \
+                     missing rack."
                 )
             }
             Self::BelowMinimum { factor: Factor { topic, replicas }, minimum } => write!(

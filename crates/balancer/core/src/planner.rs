@@ -1,10 +1,11 @@
-//! The planner: improves a model of the cluster step by step, and returns the difference.
+//! The planner, which improves a model of the cluster step by step, and returns the difference as a plan.
 //!
-//! The passes repeat until none finds a step. The existence of a step depends only on the model, never on
-//! earlier steps. So a cluster that has followed a plan needs no further one.
+//! The passes repeat until none of them finds a step. Whether a step exists depends only on the model and
+//! never on earlier steps, so planning again after a plan was carried out yields no moves.
 //!
-//! Sizes and traffic always change a little. So the first copy must pass strict thresholds. All further
-//! steps pass lower ones, which leaves the cluster far from the strict thresholds.
+//! Because sizes and traffic always drift a little, the thresholds have hysteresis. The first copy is only
+//! planned if the imbalance exceeds a high threshold. All further steps use lower thresholds, which leaves
+//! the cluster well below the high ones.
 
 mod counts;
 mod detours;
@@ -21,25 +22,27 @@ mod weights;
 use crate::{Cluster, FewerRacks, Goals, Partition, Plan, Problem, Reason, Topic};
 use model::{Model, Withheld};
 
-/// Highest number of rounds of all passes. Beyond it, the plan is valid, but a later one may improve it.
+/// Maximum number of rounds of all passes. A plan that reaches it is valid, but a later plan may improve on
+/// it.
 const MAX_ROUNDS: usize = 32;
 
 /// Plans moves towards these goals, the most urgent first:
 ///
-/// 1. Lost replicas are replaced. Others leave brokers that are leaving or cordoned, and cordoned log dirs.
+/// 1. Lost replicas are replaced. Other replicas move off leaving or cordoned brokers, and out of cordoned
+///    log directories.
 /// 2. The replicas of a partition are spread evenly over racks. Brokers without a rack form one rack.
-/// 3. No disk is above its limit when all moves have ended. A move may need room that another one frees.
+/// 3. No disk is above its limit when all moves have ended. A move may need space that another one frees.
 /// 4. Replicas, bytes, traffic and leaders are even.
 /// 5. Few bytes are copied.
 ///
-/// A partition stays as it is if it moves already, has no running leader, or names a broker twice. A
+/// A partition is left unchanged if it is already moving, has no running leader, or lists a broker twice. A
 /// partition with a replica on a broker that is down moves only for the first three goals.
 ///
-/// No reassignment names a broker that is leaving or cordoned. So a partition leaves all such brokers at
-/// once, also with [`Goals::only_leaving`]. If it cannot, then only its log dirs may change. The
-/// exception is a drain that can replace only some of a partition's lost replicas.
+/// No reassignment targets a broker that is leaving or cordoned, so a partition leaves all such brokers at
+/// once, even with [`Goals::only_leaving`]. If it cannot, only its log directories may change. The exception
+/// is a drain that can replace only some of a partition's lost replicas.
 ///
-/// Equal input gives an equal plan. Goals that cannot be reached are in [`Plan::problems`].
+/// The planner is deterministic. Goals that cannot be reached are listed in [`Plan::problems`].
 #[must_use]
 pub fn plan(cluster: &Cluster, goals: &Goals) -> Plan {
     let leaves = |_: &Topic, partition: &Partition| partition.brokers().any(|id| goals.leaving.contains(&id));
@@ -61,7 +64,8 @@ pub(crate) fn plan_lost(cluster: &Cluster, goals: &Goals) -> Plan {
     plan
 }
 
-/// Makes a plan, and counts its moves that give up racks. Plans again if the goals forbid those.
+/// Makes a plan, and counts its moves that reduce rack diversity. If the goals forbid such moves, plans again
+/// without them.
 fn mind_racks(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan) -> Plan {
     let mut plan = make(&Withheld::new());
     debug_assert!(plan.moves.is_sorted_by_key(|one| one.reason), "the moves are sorted by reason");
@@ -72,7 +76,7 @@ fn mind_racks(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan
     let mut withheld = Vec::new();
     withheld.extend(plan.moves.extract_if(.., |one| one.given_up_racks(cluster).is_some()));
     if !withheld.is_empty() {
-        // The other moves have counted on the withheld ones.
+        // The remaining moves assumed that the withheld ones would happen, so they must be planned again.
         plan = make(&withheld.iter().map(|one| (one.topic_id, one.index)).collect());
         withheld.extend(plan.moves.extract_if(.., |one| one.given_up_racks(cluster).is_some()));
     }

@@ -1,4 +1,5 @@
-//! The one rule for the loss of a rack. Plans and the diagnosis of a cluster both use it.
+//! Determines what the loss of a rack would do to a partition. The planner and the cluster diagnosis share
+//! this rule.
 
 use std::{fmt, sync::Arc};
 
@@ -6,10 +7,11 @@ use ottla_types::NodeId;
 
 use crate::{Cluster, Move, Topic};
 
-/// The state of a partition after the loss of the rack with most of its replicas, the mildest first.
+/// The state of a partition after losing the rack that holds most of its replicas, in order of increasing
+/// severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RackLoss {
-    /// Reads and writes go on.
+    /// Reads and writes continue.
     Survives,
     /// Fewer replicas than `min.insync.replicas` remain, so writes with `acks=all` fail.
     BelowMinimum,
@@ -18,7 +20,7 @@ pub enum RackLoss {
 }
 
 impl RackLoss {
-    /// Judges a placement by the rack of each replica. Brokers without a rack form one rack.
+    /// Assesses a placement, given the rack of each replica. Brokers without a rack form one rack.
     #[must_use]
     pub fn of(racks: &[Option<&str>], min_in_sync: usize) -> Self {
         let remaining = |lost| racks.iter().filter(|rack| *rack != lost).count();
@@ -31,13 +33,14 @@ impl RackLoss {
 }
 
 impl Cluster {
-    /// Judges a partition of a topic that has its replicas on these brokers.
+    /// Assesses a partition of `topic` that has its replicas on these brokers.
     #[must_use]
     pub fn rack_loss(&self, topic: &Topic, brokers: &[NodeId]) -> RackLoss {
         RackLoss::of(&self.racks(brokers), topic.min_in_sync)
     }
 
-    /// True if a partition would bear the loss of a rack less well, or more replicas would share racks.
+    /// True if the move from `from` to `to` reduces rack diversity: the loss of a rack would do more harm, or
+    /// more replicas would share racks.
     pub(crate) fn gives_up_racks(&self, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> bool {
         let used = |brokers| {
             let racks = self.racks(brokers);
@@ -61,21 +64,21 @@ impl Cluster {
     }
 }
 
-/// The partitions for which moves give up racks. Its text tells the harm.
+/// The partitions whose rack diversity a plan reduces. Its `Display` text describes the risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FewerRacks {
     /// Number of such partitions.
     pub partitions: usize,
     /// Number of those that the loss of one rack would take offline.
     pub offline: usize,
-    /// Number of the others that it would take below `min.insync.replicas`.
+    /// Number of the others that would fall below `min.insync.replicas`.
     pub below_minimum: usize,
     /// Topic of one partition.
     pub topic: Arc<str>,
 }
 
 impl Move {
-    /// Returns the effect of a rack's loss after the move, if the move gives up racks.
+    /// Returns what the loss of a rack would do after the move, if the move reduces rack diversity.
     pub(crate) fn given_up_racks(&self, cluster: &Cluster) -> Option<RackLoss> {
         let (topic, _) = cluster.partition(&self.topic, self.index)?;
         cluster.gives_up_racks(topic, &self.from, &self.to).then(|| cluster.rack_loss(topic, &self.to))
@@ -83,7 +86,7 @@ impl Move {
 }
 
 impl FewerRacks {
-    /// Counts the moves that give up racks. `None` if none does.
+    /// Counts the moves that reduce rack diversity. Returns `None` if there are none.
     pub(crate) fn of(cluster: &Cluster, moves: &[Move]) -> Option<Self> {
         let mut found = None;
         for one in moves {
@@ -105,7 +108,7 @@ impl fmt::Display for FewerRacks {
             1 => write!(f, "1 partition of topic {topic} would depend more on one rack.")?,
             _ => write!(
                 f,
-                "{partitions} partitions would depend more on one rack, for example of topic {topic}."
+                "{partitions} partitions would depend more on one rack, for example in topic {topic}."
             )?,
         }
         if *offline > 0 {

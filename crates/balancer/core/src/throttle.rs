@@ -1,13 +1,14 @@
 //! The balancer's throttles (KIP-73).
 //!
-//! Kafka's settings have no owner, so the balancer marks its values. A later run then finds them, and never
-//! changes those of an operator.
+//! Kafka does not record who has set a config, so the balancer marks its own values. This lets a later run
+//! find them, and leave the values of an operator unchanged.
 
 use std::collections::BTreeSet;
 
 use ottla_types::NodeId;
 
-/// In a throttle list, the entries after this mark are the balancer's. No topic has such a partition.
+/// In a throttle list, the entries after this mark are the balancer's. It cannot be a real entry, because no
+/// topic has such a partition.
 const LIST_MARK: &str = "2147483647:0";
 /// The last three digits of the balancer's rates.
 const RATE_MARK: u64 = 357;

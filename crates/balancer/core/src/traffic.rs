@@ -9,7 +9,7 @@ use crate::Cluster;
 /// Time over which the traffic is averaged, in milliseconds. Shorter bursts hardly count.
 const WINDOW_MS: i64 = 600_000;
 
-/// The sizes of the last survey, and the averages so far.
+/// Estimates traffic from the log sizes in the last snapshot and the running averages.
 #[derive(Debug, Default)]
 pub struct Traffic {
     at: Option<Millis>,
@@ -27,7 +27,7 @@ struct Sample {
 }
 
 impl Traffic {
-    /// Sets [`Partition::traffic`](crate::Partition::traffic) in a new survey. It is 0 in the first one.
+    /// Sets [`Partition::traffic`](crate::Partition::traffic) in a new snapshot. It is 0 in the first one.
     pub fn estimate(&mut self, cluster: &mut Cluster, now: Millis) {
         let elapsed_ms = self.at.replace(now).map_or(0, |at| now.0 - at.0);
         let earlier = std::mem::take(&mut self.partitions);
@@ -39,7 +39,8 @@ impl Traffic {
                 let first = Sample { leader, bytes, rate: 0.0, covered_ms: 0 };
                 let old = earlier.get(&key).copied().unwrap_or(first);
                 let mut new = Sample { leader, bytes, ..old };
-                // Retention hides the growth, and the logs of two leaders differ in size.
+                // A sample is skipped if the log has shrunk, because retention hides the growth, or if the
+                // leader has changed, because the logs of two leaders differ in size.
                 let is_known = partition.replica(leader).is_some_and(|replica| replica.dir.is_some());
                 if is_known && old.leader == leader && bytes >= old.bytes && earlier.contains_key(&key) {
                     new.add(bytes - old.bytes, elapsed_ms);

@@ -6,18 +6,19 @@ use ottla_balancer_core::{Actions, Resource as Owner, Setting};
 use ottla_client::{Client, ConfigScope, Election, Error, Outcomes, Refuse, Resource};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
-/// Codes that need no second attempt. The next survey shows the result.
+/// Error codes that need no retry, because the next snapshot shows the result.
 const HARMLESS: &[ErrorCode] = &[
     // The topic was deleted.
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    // The broker remembers the log dir for a replica that it does not have yet.
+    // The broker remembers the requested log directory for a replica that it does not have yet.
     ErrorCode::REPLICA_NOT_AVAILABLE,
     ErrorCode::NO_REASSIGNMENT_IN_PROGRESS,
     ErrorCode::ELECTION_NOT_NEEDED,
     ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
 ];
 
-/// Sends the requests in the order of the fields. So a throttle is set before its move starts.
+/// Sends the requests in the order of the fields of [`Actions`], so that a throttle is set before its move
+/// starts.
 ///
 /// # Errors
 /// The first request that has failed. Earlier requests have taken effect, and this one may have.
@@ -30,7 +31,8 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
     for (broker, wanted) in dirs {
         check_all(client.move_to_dirs(broker, &wanted).await?)?;
     }
-    // A survey that is out of date must neither change the replication factor nor cost in-sync replicas.
+    // The controller is told to reject unsafe changes, so that a stale snapshot can neither change the
+    // replication factor nor remove needed in-sync replicas.
     reassign(client, &actions.reassignments, Refuse::UnsafeCancel).await?;
     reassign(client, &actions.resizes, Refuse::Invalid).await?;
     if !actions.elections.is_empty() {
@@ -50,7 +52,7 @@ async fn reassign(
     let wanted = targets.iter().map(|(at, to)| (at.clone(), to.clone().unwrap_or_default()));
     let wanted: BTreeMap<_, _> = wanted.collect_tree();
     let mut outcomes = client.reassign(&wanted, refuse).await?;
-    // The next survey shows why a cancellation was refused.
+    // A rejected cancellation is not an error, because the next snapshot shows the reason.
     outcomes.retain(|(at, outcome)| {
         let is_refused = outcome.as_ref().is_err_and(|it| it.code() == ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         !(is_refused && wanted.get(at).is_some_and(Vec::is_empty))

@@ -5,18 +5,19 @@ use ottla_types::FirstFew;
 
 use crate::run::{RunError, impossible};
 
-/// Checks the first plan of a command, before anything changes. Racks need a consent besides this check.
+/// Checks the first plan of a command, before anything changes. The caller must separately obtain consent for
+/// a plan that reduces rack diversity.
 ///
 /// # Errors
 /// A broker is down and no move is urgent, or the goals cannot be reached.
 pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
-    // A command whose only goal is reached moves nothing, so it need not wait for other brokers.
+    // A command whose only goal is already reached moves nothing, so it need not wait for other brokers.
     if (goals.only_leaving || goals.factor.is_some()) && is_reached(cluster, goals) {
         return Ok(());
     }
     match cluster.pause(goals) {
         Some(pause @ Pause::BrokerDown(_)) if !is_urgent(cluster, plan, goals) => {
-            // A problem of the plan may remain when the broker is back.
+            // The plan's problems are reported too, because they may remain when the broker is back.
             let problem = check_goals(cluster, plan, goals).err().map(|why| format!("{why} Besides, "));
             impossible(format!("{}{pause}", problem.unwrap_or_default()))
         }
@@ -24,13 +25,14 @@ pub fn check_plan(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), R
     }
 }
 
-/// True if a move of the plan also runs during a pause.
+/// True if the plan has an urgent move, which runs even during a pause.
 pub(crate) fn is_urgent(cluster: &Cluster, plan: &Plan, goals: &Goals) -> bool {
     plan.moves.iter().any(|one| one.is_urgent(cluster, goals))
 }
 
-/// Fails if the plan cannot drain its brokers, or change its replication factor. A drain first does the part
-/// that it can, if that replaces lost replicas or only offline partitions remain. The next plan then fails.
+/// Fails if the plan cannot drain its brokers or change the replication factor. A partial drain is allowed if
+/// it replaces lost replicas, or if only offline partitions would remain. In that case, the check fails for
+/// the next plan instead.
 pub(crate) fn check_goals(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Result<(), RunError> {
     let blocking = || plan.problems.iter().filter(|it| !matches!(it, Problem::DiskAboveLimit { .. }));
     let reasons = blocking().map(ToString::to_string).collect::<Vec<_>>().join(" ");

@@ -1,4 +1,5 @@
-//! The continuous balancer of a broker. It costs one waiting task while `ottla.balance.enable` is off.
+//! Runs the continuous balancer inside a broker. While `ottla.balance.enable` is off, it costs only one idle
+//! task.
 
 mod lines;
 
@@ -24,36 +25,38 @@ use lines::Lines;
 /// Time between two checks whether this broker must run the balancer. Also the pause after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Parts of a broker that the balancer uses.
+/// The components of a broker that the balancer uses.
 #[derive(Clone)]
 pub struct BalancerParts {
     /// Id of this broker.
     pub node_id: NodeId,
-    /// Returns false after the end of the session with the controller. The next broker then takes over.
+    /// Returns false once the session with the controller has ended, in which case the next broker takes
+    /// over.
     pub has_session: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The configuration, with its dynamic values.
     pub configs: watch::Receiver<Arc<BrokerConfig>>,
     /// The metadata that this broker has applied.
     pub image: Arc<ImageCell>,
-    /// Stores the starts of outages.
+    /// Used to store the start times of outages.
     pub controller: ActiveController,
     /// Name of the inter-broker listener.
     pub listener: String,
     /// Settings of connections to this listener.
     pub peers: PeerOptions,
-    /// Counters for the page of metrics.
+    /// The balancer's metrics.
     pub counts: Arc<BalancerCounts>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Starts to balance the cluster while the setting is on, and this broker has the lowest id of all that run.
-/// When the task stops, the next broker adopts the running moves.
+/// Starts the task that balances the cluster while `ottla.balance.enable` is on and this broker has the
+/// lowest id of all running brokers. When the task stops, the next broker adopts the running moves.
 pub fn start(parts: BalancerParts) -> Task {
     Task::start("balancer-setting", wait_for_setting(parts))
 }
 
-/// Gives the balancer a thread while it is on. A plan or a large response would block a worker for too long.
+/// Runs the balancer on its own thread while it is enabled, because planning or decoding a large response
+/// would block an async worker for too long.
 async fn wait_for_setting(mut parts: BalancerParts) {
     while parts.configs.wait_for(|config| config.balance.enable).await.is_ok() {
         let runtime = Handle::current();
@@ -72,7 +75,7 @@ async fn wait_for_setting(mut parts: BalancerParts) {
     }
 }
 
-/// Runs until the setting is off, and the balancer's moves and throttles are gone.
+/// Runs until the balancer is disabled and its moves and throttles are gone.
 async fn run(parts: BalancerParts) {
     let mut configs = parts.configs.clone();
     let mut active: Option<Active> = None;
@@ -80,11 +83,12 @@ async fn run(parts: BalancerParts) {
         let config = parts.configs.borrow().balance.clone();
         let counts = &parts.counts;
         counts.enabled.set(config.enable.into());
-        // The broker that must remove the throttles may fail before it does.
+        // Leftover throttles count as work even if the balancer is disabled, because the broker that had to
+        // remove them may have failed first.
         let has_work = config.enable || (active.is_none() && parts.sees_throttle());
         match (parts.own_turn(), &active) {
             (Some(client), None) if has_work => {
-                info!("This broker runs the balancer, because it has the lowest id of all that run");
+                info!("This broker runs the balancer, because it has the lowest id of all running brokers");
                 active = Some(Active::new(Client::new(client)));
             }
             (None, Some(_)) => {
@@ -116,7 +120,7 @@ async fn run(parts: BalancerParts) {
     }
 }
 
-/// Waits until the session has ended, or a broker with a lower id runs.
+/// Waits until the session has ended, or a broker with a lower id is running.
 async fn turn_ends(parts: &BalancerParts) {
     while parts.own_turn().is_some() {
         sleep(RETRY).await;
@@ -173,7 +177,7 @@ struct Active {
     rules: Continuous,
     traffic: Traffic,
     lines: Lines,
-    /// Finished moves that the metric has counted.
+    /// Number of finished moves that have already been added to the metric.
     counted: usize,
 }
 
@@ -183,7 +187,8 @@ impl Active {
         Self { client, rules, traffic, lines, counted: 0 }
     }
 
-    /// Surveys the cluster and acts. Returns the time until the next turn, or `None` if none is needed.
+    /// Takes a cluster snapshot and acts on it. Returns the time until the next turn, or `None` if none is
+    /// needed.
     async fn turn(&mut self, parts: &BalancerParts, policy: &Policy) -> Option<Duration> {
         let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
         let begin = parts.clock.ticks();

@@ -9,13 +9,13 @@ pub struct BalancerCounts {
     pub enabled: Gauge,
     /// 1 while this broker runs the balancer.
     pub active: Gauge,
-    /// Moves that run or wait.
+    /// Number of running and waiting moves.
     pub moves_left: Gauge,
     /// Bytes that these moves must still copy.
     pub bytes_left: Gauge,
     /// Moves that have finished.
     pub moves: Counter,
-    /// 1 while moves pause, requests fail, or a goal cannot be reached.
+    /// 1 while moves are paused, requests fail, or a goal cannot be reached.
     pub stuck: Gauge,
 }
 
@@ -26,11 +26,14 @@ impl Source for BalancerCounts {
         }
         text.gauge("ottla_balancer_active", "1 on the broker that runs the balancer")
             .value(self.active.get());
-        text.gauge("ottla_balancer_moves_left", "Moves that run or wait").value(self.moves_left.get());
+        text.gauge("ottla_balancer_moves_left", "Running and waiting moves").value(self.moves_left.get());
         text.gauge("ottla_balancer_bytes_left", "Bytes that these moves must still copy")
             .value(self.bytes_left.get());
         text.counter("ottla_balancer_moves_total", "Moves that have finished").value(self.moves.get());
-        text.gauge("ottla_balancer_stuck", "1 while moves pause, requests fail, or a goal cannot be reached")
-            .value(self.stuck.get());
+        text.gauge(
+            "ottla_balancer_stuck",
+            "1 while moves are paused, requests fail, or a goal cannot be reached",
+        )
+        .value(self.stuck.get());
     }
 }

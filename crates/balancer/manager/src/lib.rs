@@ -1,8 +1,8 @@
-//! Driver of the balancer (ADR 0033). The rules are in `ottla-balancer-core`.
+//! Driver of the balancer (ADR 0033). The decision logic is in `ottla-balancer-core`.
 //!
-//! [`Survey::take`] asks a cluster for its state, and [`act`] sends the requests that the rules want. Both
-//! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them in a [`Run`],
-//! and so does a broker's balancer (see [`start`]).
+//! [`Survey::take`] takes a snapshot of a cluster, and [`act`] sends the requests that the core returns. Both
+//! use only Kafka's admin requests, so ACLs apply. `ottla cluster` and the console call them through a
+//! [`Run`], and a broker's continuous balancer calls them too (see [`start`]).
 
 mod act;
 mod check;
@@ -22,11 +22,11 @@ pub use quorum::{quorum, watch_voters};
 pub use run::{Operator, Outcome, Run, RunError, Watch};
 pub use survey::Survey;
 
-/// Timeout for the calls of a survey's client. A node that needs longer counts as down.
+/// Timeout of the requests that make up a cluster snapshot. A node that takes longer counts as down.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the time until the next survey while moves run. It grows with the duration of a survey, up to
-/// 10 s.
+/// Returns the time until the next snapshot while moves are running. It grows with the time that the last
+/// snapshot took, up to 10 s.
 #[must_use]
 pub fn rest_after(survey: Duration) -> Duration {
     (Duration::from_millis(200) + survey * 4).min(CALL_TIMEOUT)

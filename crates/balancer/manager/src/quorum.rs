@@ -11,15 +11,16 @@ use tokio::time::sleep;
 const POLL: Duration = Duration::from_millis(100);
 /// Number of requests after which a voter counts as down or behind.
 const POLLS: usize = 30;
-/// The same for a silent voter. It may have just started, or the leader may be new.
+/// Like [`POLLS`], but for a silent voter. It gets a few polls because it may have just started, or the
+/// leader may be new.
 const SILENT_POLLS: usize = 6;
-/// Milliseconds without catching up after which a voter is silent.
+/// Time in ms since a voter last caught up after which it counts as silent.
 const SILENCE_MS: i64 = 5000;
 
 /// Returns the metadata quorum, or `None` if no active controller answers. See [`watch_voters`].
 ///
 /// # Errors
-/// The user lacks a permission, or the login has failed.
+/// The user lacks a permission, or authentication has failed.
 pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
     let watched = async { watch_voters(client, client.quorum().await?).await };
     match watched.await.map_err(Error::retriable_if_temporary) {
@@ -28,8 +29,8 @@ pub async fn quorum(client: &Client) -> Result<Option<Quorum>, Error> {
     }
 }
 
-/// Judges the voters. One is current if it catches up after the answer `first`. So one that has just stopped
-/// does not count, and delays the result by 3 s.
+/// Polls the quorum to find out which voters are up to date. A voter only counts as current if it catches up
+/// after the response `first`, so one that has just stopped does not count, and delays the result by 3 s.
 ///
 /// # Errors
 /// The active controller no longer answers.
@@ -51,7 +52,8 @@ pub async fn watch_voters(client: &Client, first: ottla_client::Quorum) -> Resul
 
 fn compare(first: &ottla_client::Quorum, now: &ottla_client::Quorum) -> Quorum {
     let leader = now.leader.replica_id;
-    // A voter's own time in `first` is no proof: the last message of a dead voter can show in a later answer.
+    // The baseline is the leader's time in `first`. A voter's own time would prove nothing, because the last
+    // message of a dead voter may first show up in a later response.
     let asked = first.leader.last_caught_up_timestamp;
     let voters = now.state.current_voters.iter().map(|voter| Voter {
         id: voter.replica_id.0,
@@ -69,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns an answer with these times of the voters 1 to 3. Voter 1 leads.
+    /// Returns a response with these last-caught-up times for the voters 1 to 3. Voter 1 is the leader.
     fn answer(times: [i64; 3]) -> ottla_client::Quorum {
         let voter = |(id, time): (i32, i64)| {
             ReplicaState::default().with_replica_id(id.into()).with_last_caught_up_timestamp(time)

@@ -14,24 +14,26 @@ use crate::{
     rest_after,
 };
 
-/// Number of steps in a row that the cluster may refuse. A survey that is out of date causes a refusal, too.
+/// Maximum number of consecutive steps that the cluster may reject. Some rejections are expected, because a
+/// stale snapshot causes them too.
 const MAX_REFUSALS: usize = 40;
-/// Number of plans in a row that may end without a finished move.
+/// Maximum number of consecutive plans that may end without a finished move.
 const MAX_IDLE_PLANS: usize = 5;
-/// Number of further plans after plans that were carried out. New topics could keep a command busy for ever.
+/// Maximum number of follow-up plans after a plan was carried out. Without a limit, new topics could keep a
+/// command busy forever.
 const MAX_FOLLOW_UPS: usize = 3;
 
-/// The person who has started a run.
+/// The user interface of the operator who has started a run.
 pub trait Operator {
     /// Shows a line.
     fn note(&mut self, text: &str);
-    /// Shows the reason why moves pause, or that they do not.
+    /// Shows the reason why moves are paused, or that they are not.
     fn pause(&mut self, reason: Option<String>);
     /// Shows the progress.
     fn show(&mut self, progress: &Progress, now: Millis);
     /// True if the run must cancel its moves, and end.
     fn stops(&mut self) -> bool;
-    /// Waits for this time. A wish to stop may end the wait early.
+    /// Waits for this time. A request to stop may end the wait early.
     fn wait(&mut self, time: Duration) -> impl Future<Output = ()>;
 }
 
@@ -41,7 +43,7 @@ pub enum RunError {
     /// The cluster refuses a request.
     #[error(transparent)]
     Cluster(#[from] Error),
-    /// The goals cannot be reached. The text has the remedy.
+    /// The goals cannot be reached. The message includes the remedy.
     #[error("{0}")]
     Impossible(String),
 }
@@ -50,7 +52,7 @@ pub(crate) fn impossible<T>(why: impl Into<String>) -> Result<T, RunError> {
     Err(RunError::Impossible(why.into()))
 }
 
-/// Surveys a cluster again and again, and so learns its traffic.
+/// Takes repeated snapshots of a cluster, and estimates the traffic from their differences.
 pub struct Watch<'a> {
     /// The client of all requests.
     pub client: &'a Client,
@@ -64,7 +66,7 @@ impl<'a> Watch<'a> {
         Self { client, traffic: Traffic::default(), clock }
     }
 
-    /// Takes a survey, with the traffic since the earlier ones.
+    /// Takes a snapshot, with the traffic estimated from the earlier ones.
     ///
     /// # Errors
     /// Those of [`Survey::take`].
@@ -75,10 +77,10 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// The end of a run without an error.
+/// How a run ended, if it did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The goals are reached, after so many moves.
+    /// The goals were reached, after this number of moves.
     Done(usize),
     /// The operator has ended the run. No move and no throttle is left.
     Interrupted,
@@ -93,11 +95,12 @@ pub struct Run<'a, O> {
     operator: &'a mut O,
     /// The error that ends the run, as soon as its moves are cancelled.
     fault: Option<RunError>,
-    /// Further plans that may follow a plan that was carried out.
+    /// Remaining number of follow-up plans. See [`MAX_FOLLOW_UPS`].
     follow_ups: usize,
-    /// Finished moves when the last plan began, and the plans since this number has changed.
+    /// The number of finished moves when the last plan began, and the number of plans since that count last
+    /// changed.
     idle: (usize, usize),
-    /// Steps that have only waited for a cordon.
+    /// Number of steps that only waited for a cordon to take effect.
     unconfirmed: usize,
     /// False if the cluster has refused a cordon, as it does before `metadata.version` 4.3.
     has_cordons: bool,
@@ -189,7 +192,7 @@ impl<'a, O: Operator> Run<'a, O> {
         self.goals.leaving.iter().filter_map(|id| cluster.broker(*id)).filter(accepts).map(|broker| broker.id)
     }
 
-    /// Cordons the leaving brokers. A broker that is down gets its cordon when it returns.
+    /// Cordons the leaving brokers. A broker that is down is cordoned when it comes back.
     async fn cordon(&self, cluster: &Cluster) -> Result<(), Error> {
         for id in self.uncordoned(cluster) {
             let cordon = [("cordoned.log.dirs".to_owned(), Some("*".to_owned()))];
@@ -205,7 +208,7 @@ impl<'a, O: Operator> Run<'a, O> {
     fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
         self.operator.show(progress, self.watch.clock.ticks());
         if self.goals.only_leaving && progress.pause.is_some() {
-            // Changes of leaders are no reason to keep a drain waiting.
+            // Leader changes are not worth keeping a drain waiting.
             self.mover.drop_leader_changes();
         }
         let is_reached = is_reached(cluster, &self.goals);
@@ -214,9 +217,10 @@ impl<'a, O: Operator> Run<'a, O> {
         match progress.end {
             Some(End::Stopped) => return self.fault.take().map_or(Ok(Some(Outcome::Interrupted)), Err),
             Some(End::Cancelled) => {
-                return impossible("another tool has cancelled a move. Run the same command to go on");
+                return impossible("another tool has cancelled a move. Run the same command to continue");
             }
-            // A topic may be created between a survey and the cordon.
+            // The run only ends once a snapshot shows the cordon, because a topic may be created on the
+            // broker between a snapshot and the cordon.
             Some(_) if self.has_cordons && self.uncordoned(cluster).next().is_some() => {
                 self.unconfirmed += 1;
                 if self.unconfirmed > MAX_REFUSALS {
@@ -226,7 +230,7 @@ impl<'a, O: Operator> Run<'a, O> {
             }
             Some(_) if has_one_goal && is_reached => return done,
             Some(End::Done) if is_reached && self.follow_ups == 0 => return done,
-            // The remaining moves are those of another command, or of the setting.
+            // The remaining moves belong to another command, or to the continuous balancer.
             None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
             None if self.goals.factor.is_some() && is_reached && self.mover.is_blocked(cluster) => {
                 return done;
@@ -250,14 +254,16 @@ impl<'a, O: Operator> Run<'a, O> {
         Ok(None)
     }
 
-    /// Begins another plan, unless the goals are reached or the moves pause.
+    /// Begins another plan, unless the goals are reached or the moves are paused.
     fn plan_again(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
-        // The drain of a dead broker ends with its list of partitions, also while others are unhealthy.
+        // The drain of a dead broker does not wait for other unhealthy brokers, so that it can end with the
+        // list of partitions that cannot move.
         let pauses = progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.runs(*id));
         if pauses && self.goals.factor.is_none() && self.goals.failed_dirs.is_empty() {
             return Ok(None);
         }
-        // Sizes and traffic always change. Only the plan that the user has seen moves replicas for them.
+        // Sizes and traffic change all the time, so only the plan that the user has seen may move replicas to
+        // balance them.
         self.goals.pinned =
             cluster.partitions().map(|(topic, partition)| (topic.id, partition.index)).collect();
         let next = plan(cluster, &self.goals);

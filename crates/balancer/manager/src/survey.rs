@@ -1,4 +1,4 @@
-//! Asks a cluster for its state.
+//! Takes a snapshot of a cluster with Kafka's admin requests.
 
 mod brokers;
 
@@ -12,12 +12,12 @@ use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// Number of topics in one request for their configurations.
 const TOPICS_PER_REQUEST: usize = 1000;
-/// Number of unknown topics that one survey checks for a missing permission.
+/// Maximum number of unknown topics for which one snapshot checks whether a permission is missing.
 const UNKNOWN_TOPICS: usize = 8;
 
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;
 
-/// The state of a cluster.
+/// A snapshot of a cluster.
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// Id of the cluster.
@@ -29,19 +29,20 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Asks the active controller and all brokers. A broker that does not answer counts as down.
+    /// Queries the active controller and all brokers. A broker that does not respond counts as down.
     ///
     /// # Errors
     /// No broker or no active controller answers, or the user lacks a permission.
     pub async fn take(client: &Client) -> Result<Self, Error> {
-        // The metadata has the old and the new replicas, also of a move that ends between the requests.
+        // Reassignments are listed before and after the metadata is read, because the metadata may show both
+        // the old and the new replicas of a move that starts or ends between the requests.
         let mut moves = client.reassignments().await?;
         let topics = client.topics().await?;
         moves.extend(client.reassignments().await?);
         Self::complete(client, topics, &moves).await
     }
 
-    /// Same as [`take`](Self::take), but asks only brokers. Running moves look like further replicas.
+    /// Like [`take`](Self::take), but queries only brokers. Running moves then look like additional replicas.
     ///
     /// # Errors
     /// No broker answers, or the user lacks a permission.
@@ -80,8 +81,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Takes the in-sync sets from newer metadata. They may have changed during the wait for a silent broker,
-    /// and decide whether a move may be cancelled.
+    /// Refreshes the ISRs from newer metadata. They may have changed while waiting for an unresponsive
+    /// broker, and they determine whether a move may be cancelled.
     fn renew_in_sync(&mut self, newer: &[ottla_client::Topic]) {
         let newer: BTreeMap<_, _> = newer.iter().map(|topic| (topic.id, &topic.partitions)).collect_tree();
         for topic in &mut self.cluster.topics {
@@ -92,8 +93,8 @@ impl Survey {
         }
     }
 
-    /// Returns the brokers that do not answer, although the controller has not fenced them. They may have
-    /// just died, or only this client cannot reach them.
+    /// Returns the brokers that do not respond although the controller has not fenced them. They may have
+    /// just died, or be unreachable only from this client.
     pub fn silent(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !node.fenced && !self.cluster.runs(node.id))
     }
@@ -105,7 +106,7 @@ impl Survey {
     }
 }
 
-/// Adds the configurations and the moves to topics. Omits topics that are deleted meanwhile.
+/// Combines topics with their configs and reassignments. Omits topics that were deleted in the meantime.
 async fn configured(
     client: &Client,
     topics: Vec<ottla_client::Topic>,
@@ -151,7 +152,8 @@ fn partition(known: &ottla_client::Partition, moving: Option<&Reassignment>) -> 
     }
 }
 
-/// Fails if ACLs hide one of these topics, which brokers have logs of. A broker would look empty otherwise.
+/// Fails if ACLs hide one of these topics, for which brokers have logs. Otherwise a broker could look empty
+/// although it is not.
 async fn check_visible(client: &Client, names: impl Iterator<Item = &String>) -> Result<(), Error> {
     let asked = names.take(UNKNOWN_TOPICS).map(|name| client.describe_topics(std::slice::from_ref(name), 1));
     let mut errors = join_all(asked).await.into_iter().filter_map(Result::err);

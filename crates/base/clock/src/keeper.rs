@@ -1,36 +1,43 @@
-//! Decides which time a node keeps. `now` is always the monotonic time, and `machine` the machine's wall
-//! clock.
+//! Decides which wall clock time a node uses (ADR 0049).
+//!
+//! A system clock that jumps ahead makes retention delete fresh records, and one that jumps back produces
+//! timestamps that expire too early. The node therefore remembers the last time that a majority of nodes
+//! confirmed, and if the system clock departs from it, continues from that time using the monotonic clock.
+//! While the time is uncertain, deletions use the earliest time that could be correct.
+//!
+//! Throughout this file, `now` is the monotonic time and `machine` is the time of the system clock.
 
 use ottla_types::Millis;
 
 use crate::{Company, Origin, Round, TOLERANCE_MS};
 
-/// Time in milliseconds after which a working node believes a clock that no other node contradicts. Without
-/// this limit, the last node of a cluster would fill its disks.
+/// Milliseconds after which a node that is not isolated trusts its unconfirmed system clock, provided that no
+/// other node contradicts it. Otherwise the last running node of a cluster would never apply retention, and
+/// would fill its disks.
 const PATIENCE_MS: i64 = 3_600_000;
-/// The limit of a node that knows nothing about the time.
+/// The deletion limit of a node that knows nothing about the time yet. It prevents all expiry by age.
 const UNKNOWN: Origin = Origin(i64::MIN);
 
-/// The time of one node.
+/// The state from which a node derives its corrected wall clock time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keeper {
-    /// The last confirmed time. Without one, the node follows its machine.
+    /// The last confirmed time. If there is none, the node follows its system clock.
     confirmed: Option<Origin>,
-    /// Deletions assume no later time than this, while the time is in doubt.
+    /// While the time is uncertain, the latest time that deletions may assume.
     limit: Option<Origin>,
-    /// Milliseconds by which the machine was ahead of the others in the last round.
+    /// Milliseconds by which the system clock was ahead of the other nodes in the last round.
     skew_ms: i64,
-    /// Monotonic time since which the machine is neither confirmed nor contradicted.
+    /// Monotonic time since which the system clock has been neither confirmed nor contradicted.
     undisputed_since: Option<Millis>,
     lag: Option<Lag>,
 }
 
-/// The times that the machine has given to files while its clock was behind.
+/// The range of modification times that files may have received while the system clock was behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {
     from: Millis,
     to: Millis,
-    /// The true time at which the clock was last seen behind.
+    /// The corrected time at which the system clock was last seen to be behind.
     until: Millis,
 }
 
@@ -41,7 +48,8 @@ impl Default for Keeper {
 }
 
 impl Keeper {
-    /// Returns the time for timestamps. This is the machine's, unless that has left the confirmed time.
+    /// Returns the time to use for timestamps. This is the system clock's time, unless it differs from the
+    /// confirmed time by more than the tolerance.
     pub fn wall(&self, now: Millis, machine: Millis) -> Millis {
         match self.confirmed {
             Some(confirmed) if !confirmed.agrees(Origin::of(machine, now)) => confirmed.at(now),
@@ -49,13 +57,16 @@ impl Keeper {
         }
     }
 
-    /// Returns the time for deletions: the earliest that may be true. Zero if nothing is known.
+    /// Returns the time to use for deletions: the earliest time that could be correct, or zero if nothing is
+    /// known yet.
     pub fn earliest(&self, now: Millis, machine: Millis) -> Millis {
         let wall = self.wall(now, machine);
         self.limit.map_or(wall, |limit| limit.at(now).max(Millis(0)).min(wall))
     }
 
-    /// Returns the latest time at which the machine may have written a file with this modification time.
+    /// Returns the latest corrected time at which a file with this modification time may have been written.
+    /// The kernel takes modification times from the system clock, so they are too old while that clock is
+    /// behind.
     pub fn file_time(&self, modified: Millis) -> Millis {
         match self.lag {
             Some(lag) if (lag.from..=lag.to).contains(&modified) => modified.max(lag.until),
@@ -63,27 +74,29 @@ impl Keeper {
         }
     }
 
-    /// Returns the time that this node keeps, if it was ever confirmed.
+    /// Returns the last confirmed time, if there is one.
     pub fn confirmed(&self) -> Option<Origin> {
         self.confirmed
     }
 
-    /// Returns the milliseconds by which the machine is ahead of the other nodes. Negative if it is behind.
+    /// Returns the milliseconds by which the system clock is ahead of the other nodes. Negative if it is
+    /// behind.
     pub fn skew_ms(&self) -> i64 {
         self.skew_ms
     }
 
-    /// True if the machine disagrees with the other nodes.
+    /// True if the system clock differs from the other nodes by more than the tolerance.
     pub fn is_skewed(&self) -> bool {
         self.skew_ms.unsigned_abs() > TOLERANCE_MS
     }
 
-    /// True if nothing expires by age, because no other node has told its time since the start.
+    /// True if expiry by age is paused, because no other node has reported its time since startup.
     pub fn is_paused(&self) -> bool {
         self.limit == Some(UNKNOWN)
     }
 
-    /// Notes the machine's clock for [`file_time`](Self::file_time). Call it every few seconds.
+    /// Records whether the system clock is behind, for [`file_time`](Self::file_time). Call it every few
+    /// seconds.
     pub fn observe(&mut self, now: Millis, machine: Millis) {
         let wall = self.wall(now, machine);
         if machine < wall {
@@ -96,7 +109,7 @@ impl Keeper {
         }
     }
 
-    /// Takes the result of a round.
+    /// Updates the confirmed time, the deletion limit and the skew from one round of clock readings.
     pub fn decide(&mut self, now: Millis, machine: Millis, round: &Round) {
         let own = Origin::of(machine, now);
         if round.company == Company::Alone {
@@ -116,7 +129,8 @@ impl Keeper {
         self.skew_ms = own.0.saturating_sub(agreed.or(self.confirmed).or(farthest).unwrap_or(own).0);
     }
 
-    /// True if no other node has contradicted the unconfirmed machine for [`PATIENCE_MS`].
+    /// True if the system clock has been unconfirmed for [`PATIENCE_MS`], and no other node has contradicted
+    /// it in that time.
     fn has_waited(&mut self, now: Millis, own: Origin, round: &Round) -> bool {
         let waits = round.company == Company::Working
             && self.confirmed.is_none_or(|confirmed| !confirmed.agrees(own))
@@ -125,13 +139,15 @@ impl Keeper {
         self.undisputed_since.is_some_and(|since| now.since(since) >= PATIENCE_MS)
     }
 
-    /// Without a majority, keeps the confirmed time of this node or of another, and otherwise deletes less.
+    /// Handles a round without a majority. The node keeps its own confirmed time or adopts that of another
+    /// node. If no system clock agrees with that time, deletions are limited to the earliest clock.
     fn doubt(&mut self, own: Origin, round: &Round) {
         if round.readings.is_empty()
             && let Some(confirmed) = self.confirmed.take_if(|it| own > *it && !own.agrees(*it))
         {
-            // The machine has probably slept. Records with the old time would expire too early, so only
-            // deletions keep that time.
+            // The system clock has jumped ahead and no other node responds, so the host was probably
+            // suspended. Records stamped with the old time would expire too early, so only deletions keep
+            // using that time.
             self.limit = Some(self.limit.map_or(confirmed, |limit| limit.min(confirmed)));
             return;
         }
@@ -139,7 +155,7 @@ impl Keeper {
         self.confirmed = self.confirmed.or(of_others);
         self.limit = match self.confirmed {
             Some(confirmed) if round.votes(own).any(|vote| vote.agrees(confirmed)) => None,
-            // A node that was alone until now has no limit, and goes on from its present time.
+            // A node that was alone until now has no limit yet, and continues from its current time.
             None if round.readings.is_empty() => self.limit.or(Some(own)),
             _ => round.votes(own).min(),
         };

@@ -1,6 +1,7 @@
-//! The wall clock of a node, which takes a large step only if other nodes agree (ADR 0049).
+//! A node's wall clock, which follows a large jump of the system clock only if other nodes agree (ADR 0049).
 //!
-//! [`Keeper`] has the rules. [`NodeClock`] shows their result to all parts of a node.
+//! [`Keeper`] contains the rules, and [`NodeClock`] makes the corrected time available to all components of a
+//! node.
 
 mod keeper;
 mod node_clock;

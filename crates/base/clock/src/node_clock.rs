@@ -1,4 +1,4 @@
-//! The clock that all parts of a node read.
+//! The corrected clock that all components of a node read.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use ottla_types::{Clock, Millis};
 
 use crate::{Keeper, Origin, Round};
 
-/// The machine's clock, as a [`Keeper`] corrects it. Readers take no lock.
+/// The system clock, as corrected by a [`Keeper`]. Reading it takes no lock.
 pub struct NodeClock {
     machine: Arc<dyn Clock>,
     keeper: ArcSwap<Keeper>,
@@ -19,12 +19,12 @@ impl NodeClock {
         Self { machine, keeper: ArcSwap::default() }
     }
 
-    /// Returns the present state.
+    /// Returns a copy of the current state.
     pub fn keeper(&self) -> Keeper {
         **self.keeper.load()
     }
 
-    /// Returns the machine's clock without any correction.
+    /// Returns the system clock without any correction.
     pub fn machine(&self) -> Origin {
         Origin::of(self.machine.wall(), self.ticks())
     }
@@ -52,7 +52,7 @@ impl Clock for NodeClock {
     fn wall(&self) -> Millis {
         let keeper = self.keeper.load();
         let machine = self.machine.wall();
-        // A single node saves the look at the monotonic clock.
+        // Without a confirmed time, as on a single node, there is no need to read the monotonic clock.
         if keeper.confirmed().is_none() { machine } else { keeper.wall(self.ticks(), machine) }
     }
 
@@ -65,7 +65,7 @@ impl Clock for NodeClock {
     }
 
     fn file_time(&self, modified: Millis) -> Millis {
-        // The machine may have stepped back a moment ago.
+        // The system clock may have jumped back since the last periodic call of `observe`.
         let mut keeper = self.keeper();
         keeper.observe(self.ticks(), self.machine.wall());
         keeper.file_time(modified)

@@ -1,14 +1,16 @@
-//! The clocks of other nodes, as one round of questions has found them.
+//! The clock readings that one round of requests has collected from other nodes, and the majority vote on
+//! them.
 
 use ottla_types::{Millis, SharedSort as _};
 
-/// Largest difference in milliseconds between clocks that agree. A larger step needs a majority.
+/// Maximum difference in milliseconds at which two clocks still agree. A larger jump must be confirmed by a
+/// majority.
 pub const TOLERANCE_MS: u64 = 10_000;
-/// Longest round trip of a reading in milliseconds. A slower answer does not count.
+/// Maximum round-trip time of a reading in milliseconds. Slower responses are ignored.
 const MAX_TRIP_MS: i64 = 4_000;
 
-/// A wall clock, as its time in milliseconds when this node's monotonic clock was zero. Only a step changes
-/// this value, so readings of different moments can be compared.
+/// A wall clock, represented as its offset in milliseconds from this node's monotonic clock. The offset
+/// changes only when the wall clock jumps, so readings taken at different moments can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin(pub i64);
 
@@ -32,15 +34,16 @@ impl Origin {
 /// The clocks of one other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// The clock of the node's machine. Only these clocks vote, so an error cannot confirm itself.
+    /// The node's uncorrected system clock. Only these clocks vote, because corrected clocks would confirm
+    /// each other's errors.
     pub machine: Origin,
-    /// The time that the node keeps, if it was ever confirmed.
+    /// The node's confirmed time, if it has one.
     pub confirmed: Option<Origin>,
 }
 
 impl Reading {
-    /// Returns the reading of an answer. `sent` and `now` are the monotonic times of question and answer.
-    /// `None` if the answer took too long, for example because this process stood still.
+    /// Creates a reading from a response. `sent` and `now` are the monotonic times of the request and the
+    /// response. Returns `None` if the response took too long, for example because this process was paused.
     pub fn new(sent: Millis, now: Millis, machine: Millis, confirmed: Option<Millis>) -> Option<Self> {
         let trip_ms = now.since(sent);
         let origin = |wall| Origin::of(wall, sent.plus(trip_ms / 2));
@@ -48,32 +51,34 @@ impl Reading {
     }
 }
 
-/// The place of a node in its cluster.
+/// A node's connectivity to the rest of its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Company {
-    /// The node is the whole cluster, or its only controller, which has no login for brokers.
+    /// The node has no other node to compare with. It is either the whole cluster, or the only controller,
+    /// which cannot authenticate to brokers.
     Alone,
-    /// The node is the active controller, or reaches another node. So its disks may be filling.
+    /// The node is the active controller or can reach another node, so it may be accepting writes that fill
+    /// its disks.
     Working,
-    /// No other node answers.
+    /// The node is isolated: no other node responds.
     #[default]
     CutOff,
 }
 
-/// The result of one round of questions.
+/// The result of one round of requests for the other nodes' clocks.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
-    /// The place of this node.
+    /// This node's connectivity during the round.
     pub company: Company,
-    /// One reading for each node that has told its time.
+    /// One reading for each node that reported its time.
     pub readings: Vec<Reading>,
-    /// Number of nodes without an answer in time.
+    /// Number of nodes that did not respond in time.
     pub silent: usize,
 }
 
 impl Round {
-    /// Returns the time of more than half of the machines, and of two at least. `own` is this machine's
-    /// clock.
+    /// Returns the time on which more than half of all system clocks, and at least two, agree. Nodes that did
+    /// not respond count against the majority. `own` is this node's system clock.
     pub fn majority(&self, own: Origin) -> Option<Origin> {
         let mut votes: Vec<_> = self.votes(own).collect();
         votes.shared_sort_by_key(|vote| *vote);

@@ -3,7 +3,7 @@
 //!     cargo build --release -p ottla-metrics --example cost
 //!     valgrind --tool=callgrind --callgrind-out-file=/dev/null target/release/examples/cost 1000000
 //!
-//! Run it also with 0 requests, and divide the difference of the instructions by the number of requests.
+//! Run it again with 0 requests, and divide the difference in instruction counts by the number of requests.
 
 use std::time::Duration;
 

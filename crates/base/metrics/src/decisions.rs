@@ -1,4 +1,4 @@
-//! The latest decisions of a controller, which the console shows.
+//! A controller's most recent audit log entries, which the console shows.
 
 use std::{
     collections::VecDeque,
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// Number of decisions that a controller keeps. Beyond it, the oldest one is dropped.
 const MAX_DECISIONS: usize = 50;
 
-/// A line of the audit log.
+/// An entry of the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Decision {
@@ -18,13 +18,13 @@ pub struct Decision {
     pub time: i64,
     /// True if the decision makes data unavailable, or may lose data.
     pub is_warning: bool,
-    /// The change, its reason and its sender.
+    /// The full message: the change, its reason and its requester.
     pub message: String,
-    /// Only the change.
+    /// The description of the change alone.
     pub change: String,
-    /// The sender's principal, or the part of the node that asked.
+    /// The requester's principal, or the component of the node that made the request.
     pub principal: String,
-    /// The true senders, if they have passed on the request in that name.
+    /// The actual senders, if they forwarded the request on behalf of `principal`.
     pub through: Option<String>,
 }
 

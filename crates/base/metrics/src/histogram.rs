@@ -8,9 +8,9 @@ use histogram::{AtomicHistogram32, Histogram32};
 pub const QUANTILES: [(&str, f64); 6] =
     [("0.50", 0.5), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
 
-/// Relative error of a quantile: 2 to the power of minus 4, which is 6 %.
+/// Bucket precision. The relative error of a quantile is 2^-4, about 6%.
 const GROUPING_POWER: u8 = 4;
-/// Maximum value: 2 to the power of 32, minus 1. Larger values count as the maximum.
+/// The maximum value is 2^32 - 1. Larger values are recorded as the maximum.
 const MAX_VALUE_POWER: u8 = 32;
 
 /// Quantiles of the values since the second-to-last call of [`rotate`](Self::rotate). Uses 4 KB.
@@ -18,7 +18,7 @@ const MAX_VALUE_POWER: u8 = 32;
 /// Kafka weights its values by age, so that those of the last five minutes count most.
 pub struct Histogram {
     halves: [AtomicHistogram32; 2],
-    /// Position of the half that gets new values.
+    /// Index of the half that receives new values.
     current: AtomicUsize,
 }
 

@@ -1,8 +1,8 @@
 //! Counters, rates and histograms, and Prometheus's text format.
 //!
-//! [`Metrics`] has the counters of a node. The node creates it once and passes it to all parts that count.
-//! Counting takes a few atomic additions and allocates nothing. Most metrics have no counter here, because
-//! the exporter computes them from the state of partitions, topics and groups.
+//! [`Metrics`] holds the counters of a node. The node creates it once and passes it to every component that
+//! counts something. Counting takes a few atomic additions and allocates nothing. Most metrics have no
+//! counter here, because the exporter computes them from the state of partitions, topics and groups.
 
 mod decisions;
 mod histogram;
@@ -45,23 +45,24 @@ pub struct Metrics {
     pub unsupported_versions: Arc<Counter>,
     /// Open connections by the software of their clients.
     pub software: Arc<SoftwareCounts>,
-    /// Number of times that a leader on this broker made its in-sync set smaller.
+    /// Number of times that a leader on this broker shrank its ISR.
     pub isr_shrinks: Counter,
-    /// Number of times that a leader on this broker made its in-sync set larger.
+    /// Number of times that a leader on this broker expanded its ISR.
     pub isr_expands: Counter,
-    /// Leaders that were elected from outside the in-sync set.
+    /// Leaders that were elected from outside the ISR.
     pub unclean_elections: Counter,
-    /// Times until commands were committed, while this controller led the metadata quorum.
+    /// Commit latencies of commands while this controller led the metadata quorum.
     pub commits: RecentTimes,
-    /// Times until a controller without a leader found one.
+    /// Election latencies: how long this controller was without a quorum leader.
     pub elections: RecentTimes,
-    /// Leaders of the metadata quorum that this controller has found.
+    /// Number of new leaders of the metadata quorum that this controller has discovered.
     pub new_leaders: Counter,
     /// Records of the metadata log that this node cannot read.
     pub metadata_errors: Arc<Counter>,
-    /// Forwarded changes that were answered after the wait for this node's image timed out.
+    /// Forwarded changes that were acknowledged before this node's metadata image reflected them, because the
+    /// wait for the image timed out.
     pub catch_up_timeouts: Counter,
-    /// Syncs of partitions' logs.
+    /// Number and latencies of syncs of partition logs.
     pub log_flushes: Arc<Timings>,
     /// Fetch sessions of this broker.
     pub fetch_sessions: Arc<FetchSessionCounts>,
@@ -69,7 +70,7 @@ pub struct Metrics {
     pub memory: MemoryUse,
     /// Large responses that are not sent yet.
     pub responses: Arc<ResponseCounts>,
-    /// State of the listeners' revocation lists.
+    /// State of the listeners' certificate revocation lists.
     pub revocation_lists: RevocationState,
     /// Connections to other controllers.
     pub quorum_channel: Arc<Channel>,
@@ -77,9 +78,10 @@ pub struct Metrics {
     pub decisions: Decisions,
 }
 
-/// The counters of a feature. They live in its own crate, so that a new counter rebuilds few crates.
+/// The metrics of one feature. They are defined in the feature's own crate, so that adding a counter rebuilds
+/// few crates.
 pub trait Source: Send + Sync {
-    /// Writes the metrics. A slow client can block `text`, so hold no lock meanwhile.
+    /// Writes the metrics. A slow client can block writes to `text`, so do not hold a lock while writing.
     fn write(&self, text: &mut Text);
 }
 
@@ -90,9 +92,9 @@ pub struct Channel {
     pub requests: Counter,
     /// Bytes of sent requests.
     pub bytes_out: Counter,
-    /// Received answers.
+    /// Received responses.
     pub responses: Counter,
-    /// Bytes of received answers.
+    /// Bytes of received responses.
     pub bytes_in: Counter,
 }
 
@@ -103,7 +105,7 @@ pub struct FetchSessionCounts {
     pub sessions: Gauge,
     /// Partitions of all sessions.
     pub partitions: Gauge,
-    /// Sessions that were removed to make room for others.
+    /// Sessions that were evicted in favor of new ones.
     pub evictions: Counter,
 }
 
@@ -112,25 +114,25 @@ pub struct FetchSessionCounts {
 pub struct ResponseCounts {
     /// Their bytes in memory.
     pub bytes: Gauge,
-    /// Connections that were closed, because they did not read them while memory was low.
+    /// Connections that were closed because the client did not read its responses while memory was low.
     pub closed: Counter,
 }
 
-/// State of the revocation lists of all listeners.
+/// State of the certificate revocation lists of all listeners.
 #[derive(Debug, Default)]
 pub struct RevocationState {
     /// Time at which the first list expires, in seconds since 1970. 0 if none expires.
     pub expiry: Gauge,
-    /// Listeners that keep old lists, because their files cannot be used.
+    /// Listeners that still use their previous lists, because the current files are unusable.
     pub unusable: Gauge,
 }
 
-/// Number and times of frequent events.
+/// Count and durations of a frequent event.
 #[derive(Debug, Default)]
 pub struct Timings {
     /// Number of events.
     pub count: Counter,
-    /// Times in microseconds.
+    /// Durations in microseconds.
     pub times: Histogram,
 }
 
@@ -142,7 +144,7 @@ impl Timings {
     }
 }
 
-/// A number that grows and falls.
+/// A value that can go up and down.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicI64);
 
@@ -164,7 +166,7 @@ impl Gauge {
     }
 }
 
-/// A number that only grows.
+/// A value that only increases.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 

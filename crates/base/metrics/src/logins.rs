@@ -2,15 +2,15 @@
 
 use crate::Counter;
 
-/// Authentications of clients since the start. Without SASL, a connection succeeds as soon as it can carry
-/// requests, as in Kafka.
+/// Client authentications since startup. As in Kafka, a connection without SASL counts as successful as soon
+/// as it can carry requests.
 #[derive(Debug, Default)]
 pub struct LoginCounts {
     /// The first authentication of each connection. A failed TLS handshake counts, too.
     pub first: Attempts,
-    /// Later authentications of a connection (KIP-368).
+    /// Reauthentications of a connection (KIP-368).
     pub repeated: Attempts,
-    /// Connections that were closed, because they sent a request after the end of their session.
+    /// Connections that were closed because they sent a request after their session had expired.
     pub expired: Counter,
 }
 

@@ -1,27 +1,27 @@
-//! The memory that the parts of the memory budget use.
+//! Measures the usage of each pool of the memory budget.
 
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// Returns the bytes that one owner uses now.
+/// Returns the number of bytes that one owner currently uses.
 type Measure = Arc<dyn Fn() -> usize + Send + Sync>;
 
-/// Asks the owners of memory for their use, when a page of metrics is written.
+/// Callbacks that query each owner of memory for its usage when the metrics are scraped.
 #[derive(Default)]
 pub struct MemoryUse(Mutex<Vec<(&'static str, Measure)>>);
 
 impl MemoryUse {
-    /// Adds an owner to the part with this name, and does not keep the owner alive. `bytes` must not wait for
-    /// a disk.
+    /// Registers an owner with the memory pool named `part`. Only a weak reference to the owner is kept.
+    /// `bytes` must not block on disk I/O.
     pub fn add<T: Send + Sync + 'static>(&self, part: &'static str, owner: &Arc<T>, bytes: fn(&T) -> usize) {
         let owner = Arc::downgrade(owner);
         let measure = Arc::new(move || owner.upgrade().map_or(0, |owner| bytes(&owner)));
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push((part, measure));
     }
 
-    /// Returns the bytes that all owners of a part use. `None` if the part has no owner.
+    /// Returns the total bytes used by the owners of a memory pool, or `None` if the pool has no owner.
     #[must_use]
     pub fn of(&self, part: &str) -> Option<usize> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -1,12 +1,12 @@
-//! Average and maximum of recent times.
+//! Average and maximum of recent durations.
 
 use std::{
     sync::{Mutex, PoisonError},
     time::Duration,
 };
 
-/// Average and maximum of the times since the second-to-last call of [`rotate`](Self::rotate). For rare
-/// events, because adding takes a lock.
+/// Average and maximum of the durations added since the second-to-last call of [`rotate`](Self::rotate). It
+/// is meant for rare events, because adding takes a lock.
 #[derive(Debug, Default)]
 pub struct RecentTimes(Mutex<[Sum; 2]>);
 
@@ -18,7 +18,7 @@ struct Sum {
 }
 
 impl RecentTimes {
-    /// Adds a time.
+    /// Adds a duration.
     pub fn add(&self, time: Duration) {
         let [_, newest] = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         newest.count += 1;
@@ -26,13 +26,13 @@ impl RecentTimes {
         newest.longest = newest.longest.max(time);
     }
 
-    /// Deletes the times from before the previous call.
+    /// Discards the durations that were added before the previous call.
     pub fn rotate(&self) {
         let mut halves = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *halves = [halves[1], Sum::default()];
     }
 
-    /// Returns the average and the maximum in milliseconds. As in Kafka, both are NaN if there are no times.
+    /// Returns the average and the maximum in milliseconds. As in Kafka, both are NaN if there are no values.
     #[must_use]
     pub fn average_and_maximum(&self) -> [f64; 2] {
         let [one, two] = *self.0.lock().unwrap_or_else(PoisonError::into_inner);

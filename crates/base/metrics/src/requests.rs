@@ -1,4 +1,4 @@
-//! Counts requests by API and version, and the errors in their responses. Measures the times of requests.
+//! Request metrics: counts by API and version, error codes in responses, and latencies.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +32,7 @@ pub struct ApiMetrics {
     errors: OnceLock<Box<[Counter; CODES]>>,
 }
 
-/// A request whose response waits. Dropping this value ends the wait.
+/// Counts a request as waiting for its response until this guard is dropped.
 #[derive(Debug)]
 pub struct Waiting(Arc<ApiMetrics>);
 
@@ -50,14 +50,14 @@ impl Drop for Waiting {
     }
 }
 
-/// Times of requests in microseconds.
+/// Request latencies in microseconds.
 #[derive(Debug, Default)]
 pub struct Times {
     /// From the arrival of the request to its response.
     pub total: Histogram,
-    /// Work of the handler.
+    /// Time spent in the handler.
     pub local: Histogram,
-    /// Wait for other brokers, for the disk, or for records.
+    /// Time spent waiting for other brokers, for the disk, or for records.
     pub remote: Histogram,
 }
 
@@ -86,7 +86,7 @@ impl RequestMetrics {
 }
 
 impl ApiMetrics {
-    /// Counts an answered request. `local` is the time of the handler, `remote` the wait after it.
+    /// Counts a completed request. `local` is the time spent in the handler, and `remote` the wait after it.
     pub fn answered(&self, version: i16, local: Duration, remote: Duration) {
         let version = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         self.versions[version].add(1);
@@ -109,8 +109,8 @@ impl ApiMetrics {
         self.throttles.get().and_then(Histogram::quantiles).unwrap_or_default()
     }
 
-    /// Counts the error codes in a response. `visit` calls its argument with each of them. Nearly always they
-    /// are all equal, and take one addition.
+    /// Counts the error codes in a response. `visit` calls its argument with each of them. Because they are
+    /// nearly always all equal, each run of equal codes is counted with one atomic addition.
     pub fn count_errors(&self, visit: impl FnOnce(&mut dyn FnMut(i16))) {
         let errors = self.errors.get_or_init(|| Box::new(std::array::from_fn(|_| Counter::default())));
         let add = |code: i16, count| {
@@ -130,7 +130,7 @@ impl ApiMetrics {
         add(last, equal);
     }
 
-    /// Returns the error codes of all responses, each with its number.
+    /// Returns each error code that has occurred in a response, with its count.
     pub fn errors(&self) -> impl Iterator<Item = (i16, u64)> {
         let counts = self.errors.get().into_iter().flat_map(|errors| errors.iter().map(Counter::get));
         (-1..).zip(counts).filter(|(_, count)| *count > 0)

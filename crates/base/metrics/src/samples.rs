@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-/// Values of the latest time, in samples of equal length.
+/// A sliding window of recent values, summed up in samples of equal duration.
 ///
-/// One sample more than the window has is kept, because the oldest sample is only partly in the window. Times
-/// are milliseconds of any clock.
+/// One extra sample is kept, because the oldest sample is only partly inside the window. Times are in
+/// milliseconds, and may come from any clock.
 #[derive(Clone, Debug)]
 pub struct Samples {
     count: usize,
@@ -27,7 +27,7 @@ impl Samples {
         Self { count: count.max(1), sample_ms: sample_ms.max(1), held: VecDeque::new() }
     }
 
-    /// Adds a value. A negative value takes an earlier one back.
+    /// Adds a value. A negative value undoes an earlier one.
     pub fn add(&mut self, now: i64, value: f64) {
         self.forget(now);
         match self.held.back_mut() {
@@ -51,13 +51,13 @@ impl Samples {
         self.held.iter().fold(0.0, |total, sample| total + sample.sum)
     }
 
-    /// Returns the milliseconds since the oldest sample began, but at least one sample.
+    /// Returns the milliseconds since the oldest sample began, but at least the duration of one sample.
     pub fn span_ms(&mut self, now: i64) -> i64 {
         self.age_ms(now).max(self.sample_ms)
     }
 
-    /// Returns the milliseconds that Kafka divides a client's sum by. Samples without values count, so the
-    /// time is never much shorter than the window.
+    /// Returns the milliseconds by which Kafka divides a client's sum to get its rate. Missing samples count
+    /// as empty, so the result is never much shorter than the window.
     pub fn window_ms(&mut self, now: i64) -> i64 {
         let age = self.age_ms(now);
         let complete = i64::try_from(self.count - 1).unwrap_or(i64::MAX);

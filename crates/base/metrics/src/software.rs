@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// Maximum length in bytes of a software name or version. The rest is cut off.
+/// Maximum length in bytes of a software name or version. Longer ones are truncated.
 const MAX_NAME: usize = 100;
 
 /// Software of a client, as the client names it in ApiVersions.
@@ -21,7 +21,7 @@ pub struct Software {
 #[derive(Debug, Default)]
 pub struct SoftwareCounts(Mutex<BTreeMap<(Arc<str>, Software), usize>>);
 
-/// An open connection with known software. Dropping this value ends the connection's part in the counts.
+/// Counts an open connection under its client's software until this guard is dropped.
 #[derive(Debug)]
 pub struct CountedSoftware {
     counts: Arc<SoftwareCounts>,

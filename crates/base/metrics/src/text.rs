@@ -2,13 +2,13 @@
 
 use std::fmt::{Display, Write as _};
 
-/// Size in bytes at which a part of a page is sent.
+/// Size in bytes at which a chunk of the page is sent.
 const PART: usize = 64 << 10;
 
-/// A page of metrics. All samples of a metric must follow each other, so write one [`Family`] after the
-/// other.
+/// A writer for a page of metrics. All samples of a metric must be adjacent, so write one [`Family`] after
+/// the other.
 ///
-/// The page is sent in parts, because thousands of partitions need megabytes.
+/// The page is streamed in chunks, because it takes megabytes if there are thousands of partitions.
 pub struct Text {
     part: String,
     send: Box<dyn FnMut(String) -> bool>,
@@ -29,7 +29,7 @@ pub struct Family<'a> {
 pub struct Labels(String);
 
 impl Text {
-    /// Begins a page, whose parts are passed to `send`. It returns false if the reader is gone.
+    /// Begins a page whose chunks are passed to `send`, which returns false if the reader is gone.
     #[must_use]
     pub fn new(send: impl FnMut(String) -> bool + 'static) -> Self {
         Self { part: String::new(), send: Box::new(send), is_open: true }
@@ -45,7 +45,7 @@ impl Text {
         Family { text: self, name, header: Some(("gauge", help)) }
     }
 
-    /// Sends the last part.
+    /// Sends the last chunk.
     pub fn finish(mut self) {
         if !self.part.is_empty() {
             let _ = (self.send)(self.part);

@@ -32,7 +32,7 @@ flows! {
     InvalidMessageCrcRecords "Refused batches with a wrong checksum"
     InvalidOffsetOrSequenceRecords "Refused batches with an impossible count, offset or sequence number"
     NoKeyCompactedTopicRecords "Refused records without a key, for compacted topics"
-    InvalidMagicNumberRecords "Batches with mixed formats. Always 0, as in Kafka 4, which takes only one format"
+    InvalidMagicNumberRecords "Batches with mixed formats. Always 0, as Kafka 4 accepts only one format"
 }
 
 /// Counters of one topic.

@@ -4,13 +4,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Names a binary. Only `main` knows the commit, so that a new commit compiles no library again.
+/// Identifies a binary. The commit is passed in from `main`, so that a new commit does not recompile any
+/// library.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Build {
     /// The version, such as `1.2.3`.
     pub version: String,
-    /// The short id of the commit, with `-modified` after uncommitted changes. `None` if it is unknown.
+    /// The short commit hash, with the suffix `-modified` if there were uncommitted changes. `None` if it is
+    /// unknown.
     pub commit: Option<String>,
 }
 

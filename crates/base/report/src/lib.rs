@@ -1,4 +1,5 @@
-//! The report of a node for the console (ADR 0034). It travels as JSON, and missing fields are empty.
+//! The status report that a node sends to the console (ADR 0034). It is serialized as JSON, and missing
+//! fields take their default values.
 
 mod build;
 pub mod network;
@@ -16,19 +17,20 @@ pub const SAMPLE_SECONDS: u32 = 10;
 /// Seconds for which samples are kept.
 pub const HISTORY_SECONDS: u32 = 3600;
 
-/// Number of partitions without a leader whose logs a report describes.
+/// Maximum number of leaderless partitions whose logs a report describes.
 pub const SHOWN_WAITS: usize = 5;
 
-/// Beginning of the ids of the groups that remember which dead letters were sent again.
+/// Id prefix of the groups that track which dead letters have been resent.
 pub const RESEND_PREFIX: &str = "ottla-resend.";
 
-/// The parts of a report, as bits.
+/// Bit flags that select the sections of a report.
 pub mod part {
     /// [`Report::samples`](super::Report::samples).
     pub const SAMPLES: i32 = 1;
     /// [`Report::topics`](super::Report::topics).
     pub const TOPICS: i32 = 1 << 1;
-    /// [`Report::groups`](super::Report::groups) and the queues. For a named group also its history.
+    /// [`Report::groups`](super::Report::groups) and the share partitions. If the request names a group, also
+    /// its lag history.
     pub const GROUPS: i32 = 1 << 2;
     /// [`Report::disks`](super::Report::disks).
     pub const DISKS: i32 = 1 << 3;
@@ -36,58 +38,59 @@ pub mod part {
     pub const DECISIONS: i32 = 1 << 4;
     /// [`Report::undecided`](super::Report::undecided).
     pub const UNDECIDED: i32 = 1 << 5;
-    /// [`Report::states`](super::Report::states) and the brokers' shares. Any broker knows them.
+    /// [`Report::states`](super::Report::states) and each broker's replica and leader counts. Any broker can
+    /// report them.
     pub const STATES: i32 = 1 << 6;
     /// With [`GROUPS`]: [`GroupLag::places`](super::GroupLag::places) and the fields after them.
     pub const PLACES: i32 = 1 << 7;
 }
 
-/// Facts of one node that Kafka's requests do not show.
+/// The state of one node that Kafka's APIs do not expose.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// The parts that the user lacks a permission for.
+    /// Bit flags of the sections that the user is not authorized to see.
     pub denied: i32,
-    /// The last hour, oldest first.
+    /// Load samples of the last hour, oldest first.
     pub samples: Vec<Sample>,
     /// All topics of the cluster, sorted by name.
     pub states: Vec<TopicState>,
-    /// Each broker's id, with the numbers of its replicas and leaders.
+    /// For each broker: its id, its number of replicas, and the number of partitions that it leads.
     pub shares: Vec<(i32, usize, usize)>,
     /// Topics with replicas on this broker.
     pub topics: Vec<TopicUse>,
     /// Groups that this broker coordinates.
     pub groups: Vec<GroupLag>,
-    /// True if groups are missing, because one of this broker's coordinators does not answer.
+    /// True if groups are missing, because one of this broker's coordinators did not respond.
     pub lacks_groups: bool,
     /// Share partitions that this broker leads.
     pub queues: Vec<Queue>,
-    /// In the report on one group: the topics for dead letters of this broker's other queues.
+    /// In a report on one group: the dead letter topics of the other share partitions on this broker.
     pub other_letter_topics: Vec<String>,
-    /// This broker's part of the named group's lag: seconds since 1970, and records.
+    /// This broker's contribution to the named group's lag, as pairs of seconds since 1970 and records.
     pub lag_history: Vec<(u32, f32)>,
-    /// The times in `lag_history` at which the end of one of the group's partitions was unknown.
+    /// The times in `lag_history` at which the end offset of one of the group's partitions was unknown.
     pub lag_gaps: Vec<u32>,
-    /// The log dirs.
+    /// The log directories.
     pub disks: Vec<Disk>,
-    /// The first [`SHOWN_WAITS`] partitions of this broker that have no leader, in the order of
-    /// [`Wait::rank`]. They come with the disks.
+    /// The first [`SHOWN_WAITS`] leaderless partitions with a replica on this broker, in the order of
+    /// [`Wait::rank`]. They are part of the same section as `disks`.
     pub waits: Vec<Wait>,
     /// The latest lines of the active controller's audit log, oldest first.
     pub decisions: Vec<Decision>,
     /// Partitions that this broker leads, with records of an open transaction.
     pub undecided: Vec<(String, i32)>,
-    /// One answer for each probe of the request. `None` unless this broker leads the partition.
+    /// One result for each probe in the request, or `None` if this broker does not lead the partition.
     pub logs: Vec<Option<Log>>,
     /// True if a partition of `__consumer_offsets` has no leader.
     pub lacks_coordinator: bool,
     /// The brokers that run Apache Kafka.
     pub foreign: Vec<i32>,
-    /// True if a topic or broker has a throttle of the balancer.
+    /// True if a topic or broker has a replication throttle that the balancer set.
     pub has_throttle: bool,
     /// True if `states` lacks topics, because the user may not describe them.
     pub hides_topics: bool,
-    /// The same for `groups`.
+    /// True if `groups` omits groups, because the user may not describe them.
     pub hides_groups: bool,
     /// True if `shares` is empty, because the user may not describe the cluster.
     pub hides_shares: bool,
@@ -103,27 +106,28 @@ pub struct Sample {
     pub bytes_in: f32,
     /// Bytes per second to consumers.
     pub bytes_out: f32,
-    /// 99th percentile of the time for Produce in milliseconds. `None` without such requests.
+    /// 99th percentile of the Produce latency in milliseconds. `None` if there were no such requests.
     pub produce_ms: Option<f32>,
-    /// The same for Fetch, without the wait for records.
+    /// The same for Fetch, excluding the wait for records.
     pub fetch_ms: Option<f32>,
-    /// Records that the groups of this broker have not finished.
+    /// Total lag of this broker's groups, in records.
     pub lag: f32,
-    /// True if the lag of some groups may be in no broker's sample.
+    /// True if the lag of some groups may be missing from the samples of all brokers.
     pub lacks_groups: bool,
-    /// Number of unfenced brokers. A sum of fewer samples is incomplete.
+    /// Number of unfenced brokers. A cluster total is incomplete if it sums fewer samples than this.
     pub brokers: usize,
 }
 
-/// A topic with its unusual partitions. Metadata with all partitions takes much longer.
+/// A summary of a topic that lists only the partitions in an abnormal state. A Metadata request, which lists
+/// all partitions, takes much longer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicState {
     /// Name of the topic.
     pub name: String,
-    /// All partitions.
+    /// Number of partitions.
     pub partitions: usize,
-    /// Replicas of the first partition.
+    /// Number of replicas of the first partition.
     pub replicas: usize,
     /// The indexes of the partitions with each condition.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -143,16 +147,16 @@ impl TopicState {
     }
 }
 
-/// An unusual state of a partition. The first three exclude each other, and so do the last two.
+/// An abnormal state of a partition. The first three are mutually exclusive, and so are the last two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Condition {
-    /// It has no leader that answers.
+    /// It has no leader that responds.
     Offline,
     /// It has too few in-sync replicas for a write.
     BelowMinimum,
-    /// A replica is out of sync. New replicas of a move do not count.
+    /// A replica is out of sync. Replicas that a reassignment is adding do not count.
     OutOfSync,
-    /// A reassignment runs.
+    /// A reassignment is in progress.
     Moving,
     /// The loss of one rack would take it offline.
     InOneRack,
@@ -160,7 +164,7 @@ pub enum Condition {
     NeedsRack,
 }
 
-/// A replica whose partition waits for other replicas or for an operator (ADR 0081).
+/// A replica of a leaderless partition, which is waiting for other replicas or for an operator (ADR 0081).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Wait {
@@ -168,20 +172,20 @@ pub struct Wait {
     pub topic: String,
     /// Index of the partition.
     pub partition: i32,
-    /// The brokers of its replicas that are out of service.
+    /// The unavailable brokers among those that host the partition's replicas.
     pub absent: Vec<i32>,
-    /// The extent of this broker's log, as in `ends before offset 120`.
+    /// A description of this broker's log, such as `ends before offset 120`.
     pub log: String,
 }
 
 impl Wait {
-    /// Returns the key for sorting. The topics of users come first.
+    /// Returns the sort key, which puts user topics before internal topics.
     pub fn rank(&self) -> (bool, String, i32) {
         (self.topic.starts_with("__"), self.topic.clone(), self.partition)
     }
 }
 
-/// A topic on one broker. Rates are averages of a minute.
+/// The size and traffic of a topic on one broker. Rates are one-minute averages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicUse {
@@ -189,18 +193,18 @@ pub struct TopicUse {
     pub name: String,
     /// Bytes of the replicas on this broker's disks.
     pub bytes: u64,
-    /// Bytes in the bucket, of the partitions that this broker leads.
+    /// Bytes in remote storage of the partitions that this broker leads.
     pub tiered_bytes: u64,
     /// Bytes per second from producers.
     pub bytes_in: f32,
     /// Bytes per second to consumers.
     pub bytes_out: f32,
-    /// Local bytes of each partition that this broker leads. Only a named topic has them.
+    /// Local bytes of each partition that this broker leads. Only filled if the request names the topic.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<(i32, u64)>,
 }
 
-/// A group of any type.
+/// The state and lag of a group of any type.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupLag {
@@ -212,17 +216,20 @@ pub struct GroupLag {
     pub state: String,
     /// Number of members.
     pub members: usize,
-    /// Records after the committed offsets, by topic.
+    /// The lag by topic: the number of records after the committed offsets.
     pub topics: Vec<(String, i64)>,
-    /// True if the lag has kept growing for minutes. Without members, any rise within the hour counts.
+    /// True if the lag has been growing for minutes. For a group without members, any increase within the
+    /// last hour counts.
     pub grows: bool,
-    /// True if the group has further topics, which the user may not describe.
+    /// True if some of the group's topics are omitted, because the user may not describe them.
     pub hides_topics: bool,
-    /// The partitions with an offset, and all partitions of the topics that members read, by topic.
+    /// The group's positions, by topic. They cover the partitions with a committed offset, and all partitions
+    /// of the topics that members consume.
     pub places: Vec<(String, Vec<Place>)>,
-    /// True if the coordinator has not told the members' partitions, or the report has no room for them.
+    /// True if the coordinator did not return the members' assignments, or they exceed the report's size
+    /// limit.
     pub lacks_assignment: bool,
-    /// True if the members have a protocol of their own, so only they know their partitions.
+    /// True if the members use a custom protocol, so that only they can decode their assignments.
     pub is_opaque: bool,
     /// True if the group's partition of `__consumer_offsets` has too few in-sync replicas.
     pub cannot_commit: bool,
@@ -234,13 +241,13 @@ impl GroupLag {
         self.kind == "share"
     }
 
-    /// True if the group has members, and their partitions are known and settled.
+    /// True if the group has members, and their assignments are known and stable.
     pub fn has_assignment(&self) -> bool {
         self.state == "Stable" && !self.lacks_assignment && !self.is_opaque
     }
 }
 
-/// One partition as one share group sees it.
+/// The state of a share partition: one partition as seen by one share group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Queue {
@@ -254,15 +261,15 @@ pub struct Queue {
     pub lag: i64,
     /// Records that were delivered and are not finished.
     pub open: i64,
-    /// Open records whose first delivery has failed.
+    /// Records counted in `open` whose first delivery has failed.
     pub retries: i64,
     /// Records that wait until their dead letter is written.
     pub waiting_for_dead_letter: i64,
-    /// Records that members hold now.
+    /// Records that are currently acquired by members.
     pub held: i64,
     /// Records that wait for the end of their back-off.
     pub waiting_for_retry: i64,
-    /// Records that wait for an earlier record of their key. They do not count as open.
+    /// Records that wait for an earlier record with the same key. They are not counted in `open`.
     pub waiting_for_key: i64,
     /// The key for which most records wait.
     pub blocking_key: Option<BlockingKey>,
@@ -270,13 +277,13 @@ pub struct Queue {
     pub start: i64,
     /// Age of that record in milliseconds.
     pub oldest_ms: i64,
-    /// The limit that keeps the next records of the log from all members.
+    /// The limit that currently prevents further records of the log from being delivered to any member.
     pub full: Option<QueueLimit>,
-    /// Offset of the open transaction at which a group with `read_committed` has arrived.
+    /// Offset of the open transaction that a group with `read_committed` has reached and must wait for.
     pub undecided_from: Option<i64>,
-    /// The group's topic for dead letters.
+    /// The group's dead letter topic.
     pub dead_letter_topic: Option<String>,
-    /// Dead letters that this broker has written since it leads the partition.
+    /// Dead letters that this broker has written since it became the partition's leader.
     pub dead_letters: i64,
     /// The reason why dead letters cannot be written, with the remedy.
     pub dead_letter_error: Option<String>,
@@ -284,15 +291,16 @@ pub struct Queue {
     pub write_error: Option<String>,
     /// The reason why the state cannot be loaded. All numbers are unknown then.
     pub load_error: Option<String>,
-    /// True if the group has a topic for dead letters that the user may not describe.
+    /// True if the group has a dead letter topic that the user may not describe.
     pub hides_dead_letters: bool,
-    /// The recent past of `start`.
+    /// Whether `start` has moved recently.
     pub motion: Motion,
-    /// True if this broker's part of the group's lag keeps growing.
+    /// True if this broker's contribution to the group's lag keeps growing.
     pub grows: bool,
 }
 
-/// A key whose records wait. The report lacks the key itself, which needs the permission to read the topic.
+/// A key whose first unfinished record blocks its later records. The key itself is omitted, because seeing it
+/// requires permission to read the topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlockingKey {
@@ -304,47 +312,48 @@ pub struct BlockingKey {
     pub has_failed: bool,
 }
 
-/// A limit for the unfinished records of a share partition.
+/// A limit on the unfinished records of a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueLimit {
-    /// `share.partition.max.record.locks`, as a span of offsets from the start. One slow record is enough.
+    /// `share.partition.max.record.locks`, applied to the range of offsets from the start offset. A single
+    /// slow record is enough to reach it.
     Span,
-    /// `share.partition.max.record.locks`, as a number of records in work.
+    /// `share.partition.max.record.locks`, applied to the number of in-flight records.
     Locks,
-    /// The limit for records that wait for a retry or for their key.
+    /// The limit on records that wait for a retry, or for an earlier record with the same key.
     Waiting,
-    /// The broker's memory for such records.
+    /// The broker's memory limit for such waiting records.
     Memory,
 }
 
-/// A log dir.
+/// The state of a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Disk {
-    /// Path of the dir.
+    /// Path of the directory.
     pub path: String,
     /// Size of the volume and its free space in bytes, if they are known.
     pub space: Option<(u64, u64)>,
-    /// True if the dir has failed.
+    /// True if the directory has failed.
     pub is_offline: bool,
     /// True if writes are refused because the disk is full.
     pub is_full: bool,
-    /// True if the disk does not answer.
+    /// True if I/O on the disk hangs.
     pub hangs: bool,
-    /// Verified share of the scrub's present pass, from 0 to 1.
+    /// Fraction of the current scrub pass that has been verified, from 0 to 1.
     pub scrub_progress: f64,
-    /// Damaged ranges that were found.
+    /// Number of corrupt ranges found.
     pub damage_found: u64,
-    /// Damaged ranges that were repaired.
+    /// Number of corrupt ranges repaired.
     pub damage_repaired: u64,
     /// Replicas whose repair is not complete.
     pub damaged_replicas: usize,
-    /// True if the dir gets no new replicas (KIP-1066).
+    /// True if no new replicas are placed in the directory (KIP-1066).
     pub is_cordoned: bool,
 }
 
 impl Disk {
-    /// Returns the used share of the volume, from 0 to 1.
+    /// Returns the used fraction of the volume, from 0 to 1.
     pub fn used(&self) -> Option<f64> {
         self.space.filter(|(total, _)| *total > 0).map(|(total, free)| 1.0 - free as f64 / total as f64)
     }

@@ -12,15 +12,15 @@ pub struct NodeView {
     pub id: i32,
     /// Version and commit.
     pub build: Option<Build>,
-    /// The wall clock of the node's machine.
+    /// The node's uncorrected system clock.
     pub machine_ms: i64,
-    /// The time that the node keeps, if it was ever confirmed.
+    /// The node's confirmed time, if it has one.
     pub confirmed_ms: Option<i64>,
-    /// Time by which the machine is ahead of the other nodes. Negative if it is behind.
+    /// Time by which the system clock is ahead of the other nodes. Negative if it is behind.
     pub skew_ms: i64,
-    /// True if that time exceeds the tolerance.
+    /// True if the skew exceeds the tolerance.
     pub is_skewed: bool,
-    /// The peers that have not answered for some seconds.
+    /// The peers that have not responded for several seconds.
     pub unreachable: Vec<Unreachable>,
 }
 
@@ -40,18 +40,19 @@ pub struct Unreachable {
     pub seconds: u64,
 }
 
-/// A fault of the network or of a clock, in words for the operator.
+/// A network or clock problem, described for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The fault, as a sentence.
+    /// The problem, as a sentence.
     pub fact: String,
     /// The remedy, as a sentence.
     pub remedy: &'static str,
-    /// True for a peer that has not told its own view. Such a peer may just be down.
+    /// True if the unreachable peer did not report its own view either, which means that it may simply be
+    /// down.
     pub may_be_down: bool,
 }
 
-/// Returns the faults in the views of all nodes that have answered.
+/// Returns the problems found in the views of all nodes that responded.
 pub fn findings(views: &[NodeView]) -> Vec<Finding> {
     let mut found = Vec::new();
     for view in views {

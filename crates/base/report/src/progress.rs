@@ -1,16 +1,18 @@
-//! The places of groups in their partitions, and the logs at those places (ADR 0067).
+//! The positions of groups in their partitions, and the state of the logs at those positions (ADR 0067).
 
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of probes in one request. A broker refuses more.
 pub const MAX_PROBES: usize = 4000;
-/// Maximum size of their JSON in bytes, with room for the longest topic names. A broker refuses more.
+/// Maximum size in bytes of the probes as JSON, which allows for the longest topic names. A broker refuses
+/// more.
 pub const MAX_PROBE_BYTES: usize = MAX_PROBES * 300;
 
-/// A question to a leader: topic, partition, and a group's offset. The offset -1 means the log's start.
+/// A query to a partition's leader: topic, partition, and a group's offset. The offset -1 stands for the log
+/// start offset.
 pub type Probe = (String, i32, i64);
 
-/// The recent past of a group's offset.
+/// Whether a group's offset has moved recently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Motion {
     /// The broker has not watched the offset for long enough.
@@ -18,11 +20,11 @@ pub enum Motion {
     Unknown,
     /// The offset has changed recently.
     Moves,
-    /// The offset has not changed recently, and was before the log's end all that time.
+    /// The offset has not changed recently, although it was behind the end of the log all that time.
     Still,
 }
 
-/// A group's place in one partition. Reports have many, so each travels as an array.
+/// A group's position in one partition. It is serialized as an array, because a report has many of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Packed", into = "Packed")]
 pub struct Place {
@@ -32,9 +34,9 @@ pub struct Place {
     pub leader: i32,
     /// The committed offset; -1 if there is none, and in share groups.
     pub offset: i64,
-    /// True if a member has the partition.
+    /// True if the partition is assigned to a member.
     pub is_assigned: bool,
-    /// The recent past of the offset.
+    /// Whether the offset has moved recently.
     pub motion: Motion,
 }
 
@@ -52,11 +54,11 @@ impl From<Place> for Packed {
     }
 }
 
-/// The leader's answer to a [`Probe`].
+/// The state of a partition's log, with which its leader responds to a [`Probe`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Log {
-    /// The first offset.
+    /// The log start offset.
     pub start: i64,
     /// The last stable offset.
     pub stable: i64,
@@ -64,19 +66,19 @@ pub struct Log {
     pub end: i64,
     /// Records after the high watermark, while there are fewer in-sync replicas than `min.insync.replicas`.
     pub stalled: i64,
-    /// The first record from the probe's offset on.
+    /// The first record at or after the probe's offset.
     pub next: Next,
 }
 
-/// The record that waits for a group.
+/// The next record that a group will consume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Next {
-    /// The leader has had no time to look, or cannot read the batch.
+    /// The leader had no time to look it up, or cannot read the batch.
     #[default]
     Unknown,
     /// No record follows, except markers and aborted transactions.
     Nothing,
-    /// The record is only in the bucket. It is older than this number of milliseconds.
+    /// The record is only in remote storage. It is older than this number of milliseconds.
     Tiered(i64),
     /// A record on the leader's disk.
     Record {
@@ -84,7 +86,7 @@ pub enum Next {
         offset: i64,
         /// Milliseconds since the newest timestamp of its batch. `None` without one.
         age_ms: Option<i64>,
-        /// Its producer, if it begins the oldest open transaction, and the user may read the topic.
+        /// Its producer id, if the record begins the oldest open transaction and the user may read the topic.
         producer: Option<i64>,
     },
 }

@@ -2,8 +2,9 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll};
 
-/// Runs `work`, and checks `holds` before each of its steps. Returns `None` if the check has failed. So work
-/// takes no further step after a long wait or a pause of the process. A wait itself is not interrupted.
+/// Runs `work`, checking `holds` before each poll, and returns `None` as soon as the check fails. This keeps
+/// work from continuing if the condition became false during a long wait or a pause of the process. The wait
+/// itself is not interrupted.
 pub fn run_while<T>(
     holds: impl Fn() -> bool,
     mut work: impl Future<Output = T> + Unpin,

@@ -1,4 +1,9 @@
-//! Calls of workers that may wait for a disk. Other tasks do not wait with them (ADR 0052).
+//! Disk I/O on Tokio's worker threads that does not stall other tasks (ADR 0052).
+//!
+//! Appends and reads run directly on the workers, because switching threads costs more than a call that the
+//! page cache serves. A call that does block, however, would also stall the worker's other tasks. If a call
+//! is known to block, the worker first hands its tasks to another thread. Other calls are timed, and
+//! `rescue.rs` moves the tasks to another worker if a call turns out to be slow.
 
 use std::{
     cell::Cell,
@@ -16,12 +21,12 @@ use crate::{
 };
 
 thread_local! {
-    /// `Some` while this worker counts as in a disk call.
+    /// `Some` while this worker is counted as being in a disk call.
     static WATCHED_BY: Cell<Option<&'static Rescue>> = const { Cell::new(None) };
 }
 
-/// Runs `work`, which uses a disk, but usually does not wait for it. If it does, other workers take over.
-/// The last free worker runs it in [`block_in_place`].
+/// Runs `work`, which does disk I/O but usually does not block. If it does block, other workers take over
+/// this worker's tasks. If all other workers are already in disk calls, `work` runs in [`block_in_place`].
 pub fn on_disk<R>(work: impl FnOnce() -> R) -> R {
     struct Watched;
     impl Drop for Watched {
@@ -51,7 +56,8 @@ pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
 fn hand_over_and_run(work: &mut dyn FnMut()) {
     let several =
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    // While this thread waits, it must not make the workers hand over their fast calls.
+    // While this thread blocks it is not a worker, so its call must not be counted. Otherwise the remaining
+    // workers would hand over their tasks even for fast calls.
     let interrupted = WATCHED_BY.take().inspect(|rescue| rescue.end_call());
     let polling = Polling::set(false);
     if several {
@@ -60,11 +66,12 @@ fn hand_over_and_run(work: &mut dyn FnMut()) {
         work();
     }
     drop(polling);
-    // This thread is a worker again if no other thread has taken its tasks yet.
+    // This thread becomes a worker again if no other thread has taken its tasks yet.
     WATCHED_BY.set(interrupted.inspect(|rescue| rescue.begin_call()));
 }
 
-/// Reads like [`FileExt::read_at`]. A worker hands its tasks over if the page cache lacks the bytes.
+/// Reads like [`FileExt::read_at`]. If the bytes are not in the page cache, a worker first hands its tasks to
+/// another thread.
 ///
 /// # Errors
 /// Those of `pread`.
@@ -75,12 +82,14 @@ pub fn read_at(file: &File, out: &mut [u8], position: u64) -> io::Result<usize> 
     match read_cached(file, out, position) {
         Ok(count @ 1..) => Ok(count),
         Err(Errno::AGAIN) => block_in_place(|| file.read_at(out, position)),
-        // Some file systems refuse the flag. With it, Linux 5.9 and 5.10 may report a wrong end of the file.
+        // Some file systems reject `RWF_NOWAIT`, and Linux 5.9 and 5.10 may wrongly report the end of the
+        // file when it is set.
         Ok(0) | Err(_) => file.read_at(out, position),
     }
 }
 
-/// True if the byte at `position` is known to need the disk. The kernel then begins to read it.
+/// True if the byte at `position` is known not to be in the page cache. As a side effect, the kernel starts
+/// reading it.
 pub fn needs_disk(file: &File, position: u64) -> bool {
     read_cached(file, &mut [0], position) == Err(Errno::AGAIN)
 }

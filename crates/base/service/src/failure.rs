@@ -1,4 +1,5 @@
-//! Ends the process after a fatal error or a panic. The next start recovers the logs as after a crash.
+//! Terminates the process after a fatal error or a panic. The next startup recovers the logs as after a
+//! crash.
 
 use std::{backtrace::Backtrace, panic, process, sync::OnceLock, thread, time::Duration};
 
@@ -7,11 +8,12 @@ use tracing::{error, info};
 
 use crate::task::NAME;
 
-/// Longest time for logging a panic. Afterwards the process ends anyway, because its output may be blocked.
+/// Maximum time for logging a panic. The process then aborts regardless, because its output may be blocked.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest wait for the runtime's threads after the node has stopped. Afterwards the process ends anyway.
+/// Maximum wait for the runtime's threads after the node has stopped. The process then exits regardless.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest wait for queued log lines after a failure. Other threads work meanwhile, so it is short.
+/// Maximum wait for queued log lines after a failure. It is short, because other threads keep running in the
+/// meantime.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until the queued log lines are written, at most for the given time.
@@ -31,19 +33,19 @@ pub fn flush_log(patience: Duration) {
     }
 }
 
-/// Logs the reason and exits with code 1, as Kafka does. An orderly stop could hang on a failed disk.
+/// Logs the reason and exits with code 1, as Kafka does. A clean shutdown could hang on a failed disk.
 pub fn halt(why: &str) -> ! {
     error!("{why}");
     flush_log(FLUSH_TIMEOUT);
     process::exit(1)
 }
 
-/// Makes every later panic end the process with SIGABRT. Nothing unwinds, so the locks of half-changed state
-/// stay locked.
+/// Makes every later panic abort the process with SIGABRT. The stack is not unwound, so locks that protect
+/// half-updated state are never released to other threads.
 pub fn abort_on_panic() {
     let print_to_stderr = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
-        // The log lines are worth an attempt even if this thread cannot start.
+        // This thread aborts the process if logging blocks. Even if it cannot start, logging is worth trying.
         let _ = thread::Builder::new().spawn(|| {
             thread::sleep(LOG_TIMEOUT);
             process::abort()
@@ -54,7 +56,7 @@ pub fn abort_on_panic() {
         let name = NAME.try_with(|name| *name).ok().or(thread.name()).unwrap_or("A thread");
         let problem = panic.to_string().replace('\n', " ");
         error!(
-            "{name} {problem}. The node ends now. Restart it, and report this bug with the following lines"
+            "{name} {problem}. Aborting. Restart the node, and report this bug with the following lines"
         );
         for line in Backtrace::force_capture().to_string().lines() {
             error!("{line}");
@@ -64,9 +66,11 @@ pub fn abort_on_panic() {
     }));
 }
 
-/// Drops all tasks before the process exits. They must not use RocksDB while its static destructors run.
+/// Drops all tasks before the process exits, because they must not use RocksDB while its static destructors
+/// run.
 ///
-/// tokio panics in each thread that still waits for a timer. Such a thread now sleeps until the exit.
+/// When the runtime shuts down, Tokio panics in every thread that still waits for a timer. This function
+/// replaces the panic hook, so that such a thread is parked until the process exits.
 pub fn shut_down(runtime: Runtime) {
     let caller = thread::current().id();
     panic::set_hook(Box::new(move |panic| {

@@ -1,12 +1,13 @@
 //! Runs the background services of a node (ADR 0036).
 //!
-//! A service is a named [`Task`] or [`Thread`] that outlasts requests. A [`Worker`] is a thread that sleeps
-//! between its rounds. Work that soon ends by itself is no service, and uses [`spawn_job`].
+//! A service is a named [`Task`] or [`Thread`] that outlives requests. A [`Worker`] is a thread that sleeps
+//! between rounds of work. Short-lived work that ends by itself is not a service, and is started with
+//! [`spawn_job`].
 //!
-//! A service retries the errors that may pass. After any other error, it calls [`halt`].
+//! A service retries transient errors, and calls [`halt`] after any other error.
 //!
-//! A task uses a disk only through [`on_disk`] or [`block_in_place`], so that other tasks never wait with it
-//! (ADR 0052).
+//! A task does disk I/O only through [`on_disk`] or [`block_in_place`], so that a slow disk never blocks
+//! other tasks (ADR 0052).
 
 mod condition;
 mod disk_calls;

@@ -1,7 +1,9 @@
-//! Passes the work of a worker to the others when its disk call turns out slow (ADR 0052).
+//! Moves the tasks of a Tokio worker to other workers when its disk call turns out to be slow (ADR 0052).
 //!
-//! A worker that waits in the kernel cannot tell anybody, and the sleeping workers do not watch the sockets.
-//! So a timer runs during disk calls. Fast calls stop or postpone the timer, and then wake no thread.
+//! A worker that is blocked in the kernel cannot notify anyone, and parked workers do not poll the sockets,
+//! so one slow call could stall all connections. A timer therefore runs during disk calls. If it fires while
+//! a call is still blocked, the rescue thread wakes another worker, which takes over the tasks and the
+//! sockets. Fast calls stop or postpone the timer before it fires, so they wake no thread.
 
 use std::{
     cell::Cell,
@@ -21,12 +23,12 @@ use tokio::{runtime::Handle, time::Instant};
 
 use crate::{Thread, wakeups::TaskThread};
 
-/// Time in µs for which the timer runs. Other tasks wait at most about as long for a slow call.
+/// Duration of the timer in µs. This is roughly the longest time for which a slow call delays other tasks.
 const TIMER_US: u32 = 10_000;
-/// Age in µs from which a call counts as slow when the timer ends.
+/// Minimum duration in µs for which a call must have been running when the timer fires, to count as slow.
 const SLOW_US: u64 = 2_000;
-/// Time in µs after its start from which a call postpones the timer. If calls are further apart, the timer is
-/// stopped after each poll instead.
+/// Once the timer has run for this many µs, a new call restarts it. If calls are further apart than this, the
+/// timer is instead stopped at the end of each poll.
 const RESTART_US: u64 = TIMER_US as u64 / 2;
 
 static RESCUE: OnceLock<Rescue> = OnceLock::new();
@@ -71,7 +73,7 @@ pub fn watch_workers(runtime: &Handle) -> io::Result<()> {
     Ok(())
 }
 
-/// Stops the timer if this thread has started it on a quiet node.
+/// Stops the timer if this thread started it while disk calls were infrequent.
 pub(crate) fn poll_ends() {
     if STOPS_TIMER.take() {
         RESCUE.wait().stop_timer();
@@ -84,7 +86,7 @@ impl Rescue {
         RESCUE.get()
     }
 
-    /// Begins a disk call of this worker, unless all other workers are in such calls.
+    /// Registers a disk call of this worker. Returns false if all other workers are already in disk calls.
     pub(crate) fn try_begin_call(&self) -> bool {
         let counted = |calls: usize| (calls + 1 < self.workers).then_some(calls + 1);
         self.calls.fetch_update(SeqCst, SeqCst, counted).map(|others| self.watch_call(others)).is_ok()
@@ -99,10 +101,11 @@ impl Rescue {
         self.calls.fetch_sub(1, SeqCst);
     }
 
-    /// Lets the timer run. `others` is the number of calls that have begun earlier, and rely on the timer.
+    /// Makes sure that the timer is running. `others` is the number of earlier calls that are still in
+    /// progress. They rely on the timer, so it is not postponed if there are any.
     fn watch_call(&self, others: usize) {
         let now = self.now();
-        // Either the rescue thread sees this call, or this thread sees that the timer has ended.
+        // Either the rescue thread sees this call, or this thread sees that the timer has fired.
         TaskThread::with_own(|own| own.call_began.store(now, SeqCst));
         let age = now.saturating_sub(self.started.load(SeqCst));
         if !self.is_running.load(SeqCst) {
@@ -134,7 +137,7 @@ impl Rescue {
         if self.calls.load(SeqCst) == 0 { self.set_timer(0) } else { self.is_running.store(true, SeqCst) }
     }
 
-    /// Sets the time until the timer ends. 0 stops the timer.
+    /// Sets the time until the timer fires. 0 stops the timer.
     fn set_timer(&self, micros: u32) {
         let after = |micros: u32| Timespec { tv_sec: 0, tv_nsec: (micros * 1_000).into() };
         let times = Itimerspec { it_interval: after(0), it_value: after(micros) };
@@ -161,7 +164,8 @@ impl Rescue {
                 began if now.saturating_sub(began) < SLOW_US => self.start_timer(now),
                 began if thread.call_began.compare_exchange(began, 0, SeqCst, SeqCst).is_ok() => {
                     thread.release_tasks();
-                    // The worker that wakes up takes the thread's queue, and then watches the sockets.
+                    // Spawning an empty task wakes another worker, which steals the blocked thread's queue
+                    // and then polls the sockets.
                     self.runtime.spawn(async {});
                 }
                 _ => {}

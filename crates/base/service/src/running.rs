@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tracing::debug;
 
-/// Names never contain a client's text, so the map stays small.
+/// Service names never contain text supplied by a client, so the map stays small.
 static COUNTS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
-/// Returns the number of tasks or threads of each service that this process has ever started.
+/// Returns the current number of tasks or threads for each service that this process has ever started.
 pub fn running() -> BTreeMap<String, usize> {
     COUNTS.lock().clone()
 }

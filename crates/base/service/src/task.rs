@@ -41,7 +41,7 @@ impl Task {
         })))
     }
 
-    /// Stops the service when it next waits. Returns at once.
+    /// Aborts the service at its next await point, without waiting for it.
     pub fn stop(&self) {
         self.0.iter().for_each(JoinHandle::abort);
     }
@@ -66,7 +66,7 @@ impl Drop for Task {
     }
 }
 
-/// Runs work that soon ends by itself. The caller must be within the runtime.
+/// Spawns short-lived work that ends by itself. The caller must be within the runtime.
 pub fn spawn_job(work: impl Future<Output = ()> + Send + 'static) {
     spawn_boxed(&Handle::current(), Box::pin(work));
 }

@@ -1,7 +1,7 @@
-//! One thread for all tasks of a kind.
+//! Runs all async tasks of one kind on a dedicated thread.
 //!
-//! The allocator keeps freed buffers for each thread that ever had them. So tasks with large buffers take
-//! least memory if they stay on one thread.
+//! The allocator caches freed buffers separately for each thread that has used them, so tasks with large
+//! buffers take the least memory if they all stay on one thread.
 
 use futures::{FutureExt as _, StreamExt as _, future::LocalBoxFuture, stream};
 use tokio::{
@@ -27,7 +27,8 @@ impl TaskThread {
         Self { name, jobs: OnceCell::new() }
     }
 
-    /// Runs work beside the other tasks, until this future is dropped. `None` if the thread cannot start.
+    /// Runs `work` concurrently with the thread's other tasks. Dropping the returned future cancels it.
+    /// Returns `None` if the thread cannot be started.
     pub async fn run<T: Send + 'static>(&self, work: impl AsyncFnOnce() -> T + Send + 'static) -> Option<T> {
         let (mut sender, result) = oneshot::channel();
         let job: Job = Box::new(move || {

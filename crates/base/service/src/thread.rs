@@ -25,7 +25,7 @@ impl Thread {
 
     /// Waits until the service has returned.
     pub fn join(self) {
-        // The thread itself may drop the last reference to its owner. It cannot wait for its own end.
+        // The thread itself may drop the last reference to its owner, and it cannot join itself.
         if self.0.thread().id() != thread::current().id() {
             self.0.join().expect("a panic ends the process");
         }

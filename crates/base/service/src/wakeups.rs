@@ -1,7 +1,9 @@
-//! Keeps ready tasks within reach of other workers while their own worker waits for a disk (ADR 0052).
+//! Lets other workers run the ready tasks of a worker that is blocked on disk I/O (ADR 0052).
 //!
-//! tokio has two places from which no other worker can take a task: that of the last woken task, and that of
-//! the tasks that have yielded. So a task's wake-ups are held until its poll ends, and yields are noted.
+//! Tokio keeps ready tasks in two places from which other workers cannot steal: the LIFO slot, which holds
+//! the most recently woken task, and the list of tasks that have yielded. This module therefore defers the
+//! wake-ups that a task causes until its poll ends, and records which tasks have yielded. If the worker
+//! blocks, the rescue thread wakes these tasks from outside, so that any worker can run them.
 
 use std::{
     cell::Cell,
@@ -26,17 +28,18 @@ thread_local! {
     static OWN: Arc<TaskThread> = TaskThread::register();
     /// True while this thread polls a task, and has not handed its other tasks over.
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
-    /// True if this thread may hold wake-ups. It saves a lock per poll.
+    /// True if this thread may have deferred wake-ups. Checking it avoids taking a lock after every poll.
     static HOLDS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// State of a thread that runs tasks.
 #[derive(Default)]
 pub(crate) struct TaskThread {
-    /// Start of the thread's disk call, in the time of [`rescue`]. 0 without a call, and after its rescue.
+    /// Start time of the thread's disk call, on the clock of [`rescue`]. 0 if there is no call, or if the
+    /// thread's tasks have already been moved.
     pub(crate) call_began: AtomicU64,
     woken: Mutex<Vec<Waker>>,
-    /// Tasks that have yielded lately. Most have run since, and another wake-up does no harm.
+    /// Tasks that have yielded recently. Most of them have run since, but a spurious wake-up is harmless.
     yielded: Mutex<VecDeque<Waker>>,
 }
 
@@ -58,7 +61,8 @@ impl TaskThread {
         THREADS.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Wakes the tasks that wait for this thread. From another thread, each worker can then run them.
+    /// Wakes the tasks that are stuck behind this thread. When called from another thread, this lets any
+    /// worker run them.
     pub(crate) fn release_tasks(&self) {
         self.woken.lock().drain(..).for_each(Waker::wake);
         self.yielded.lock().drain(..).for_each(Waker::wake);
@@ -73,12 +77,12 @@ impl TaskThread {
     }
 }
 
-/// True while this thread polls a task, so that other tasks may wait for the thread.
+/// True while this thread is polling a task, which means that blocking could delay other tasks.
 pub(crate) fn is_polling() -> bool {
     IS_POLLING.get()
 }
 
-/// Sets [`is_polling`] until it is dropped. Each change passes the held wake-ups to tokio.
+/// Sets [`is_polling`] until it is dropped. Each change passes the deferred wake-ups on to Tokio.
 pub(crate) struct Polling(bool);
 
 impl Polling {
@@ -105,7 +109,7 @@ fn switch(is_polling: bool) -> bool {
     before
 }
 
-/// A task's waker. It holds the wake-up while the calling thread polls a task.
+/// A task's waker that defers the wake-up while the calling thread is polling a task.
 struct Holding(Waker);
 
 impl Wake for Holding {
@@ -123,10 +127,10 @@ impl Wake for Holding {
     }
 }
 
-/// The work of one task of tokio, which never waits behind the disk call of another.
+/// Wraps the future of a Tokio task, so that the task cannot get stuck behind another task's disk call.
 pub(crate) struct Rescuable {
     work: Work,
-    /// Made at the first poll, because a task keeps its waker.
+    /// Created once, at the first poll, because a task's waker never changes.
     waker: Option<Waker>,
 }
 
@@ -144,7 +148,7 @@ impl Future for Rescuable {
         let waker = waker.get_or_insert_with(|| Arc::new(Holding(context.waker().clone())).into());
         let _polling = Polling::set(true);
         let poll = work.as_mut().poll(&mut Context::from_waker(waker));
-        // tokio lets a task yield after many reads and writes.
+        // Tokio forces a task to yield once it has used up its cooperative scheduling budget.
         if poll.is_pending() && !tokio::task::coop::has_budget_remaining() {
             OWN.with(|own| own.note_yield(waker));
         }
@@ -152,8 +156,8 @@ impl Future for Rescuable {
     }
 }
 
-/// Lets the other tasks of this worker run. Unlike with tokio's function, the caller does not wait for their
-/// disk calls.
+/// Lets the other tasks of this worker run. Unlike with Tokio's `yield_now`, the caller does not get stuck
+/// behind their disk calls.
 pub async fn yield_now() {
     poll_fn(|context| {
         OWN.with(|own| own.note_yield(context.waker()));

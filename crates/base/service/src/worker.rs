@@ -26,7 +26,7 @@ impl Alarm {
         self.changed.notify_one();
     }
 
-    /// Sleeps for `time` at most. False if the thread must end.
+    /// Sleeps for at most `time`, or until the alarm rings. Returns false if the thread must stop.
     pub fn sleep(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         if !state.rung && !state.stopped {
@@ -41,8 +41,8 @@ impl Alarm {
         self.state.lock().stopped
     }
 
-    /// Sleeps for `time`, unless the alarm rings meanwhile. An earlier ring does not count. False if the
-    /// thread must end.
+    /// Sleeps for `time`, unless the alarm rings in the meantime. Unlike `sleep`, it ignores an earlier ring.
+    /// Returns false if the thread must stop.
     pub fn pause(&self, time: Duration) -> bool {
         let mut state = self.state.lock();
         if !state.stopped {

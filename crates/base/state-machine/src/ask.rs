@@ -1,8 +1,9 @@
-//! Ties each question to a core to the type of its answer.
+//! Associates each request to a core with its response type, so that callers need not match on the core's
+//! enum of responses.
 
 use crate::Core;
 
-/// Names the commands and answers of a [`Core`] or a [`Machine`](crate::Machine).
+/// The command and response types of a [`Core`] or a [`Machine`](crate::Machine).
 pub trait Rules {
     /// A request or event.
     type Command;
@@ -15,15 +16,17 @@ impl<C: Core> Rules for C {
     type Answer = <C as Core>::Answer;
 }
 
-/// A question to the core `C`. [`asks!`](crate::asks) declares the pairs, once, beside the core's commands.
+/// A request to the core `C`. The pairs of request and response are declared once with
+/// [`asks!`](crate::asks), next to the core's commands.
 pub trait Ask<C: Rules>: Sized + 'static {
-    /// The answer to this question.
+    /// The response to this request.
     type Answer: Send + 'static;
 
-    /// Returns the core's command.
+    /// Converts the request into the core's command.
     fn command(self) -> C::Command;
 
-    /// Returns the content of the core's answer. `None` means that the core broke the declared pair.
+    /// Extracts the typed response. `None` means that the core returned a different variant than was
+    /// declared.
     fn answer(answer: C::Answer) -> Option<Self::Answer>;
 }
 

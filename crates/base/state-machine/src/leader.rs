@@ -1,4 +1,4 @@
-//! The leader's part of a replicated core: it decides on commands, and holds answers back until the records
+//! The leader side of a replicated core: it decides on commands, and holds responses back until their records
 //! are committed.
 
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ pub trait Core {
     /// The response to a command.
     type Answer;
 
-    /// Decides on one command. This cannot fail: a refusal is an answer.
+    /// Decides on one command. This cannot fail, because a rejection is also a response.
     ///
     /// Only [`accept`](Self::accept) changes the state that the log's records describe.
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Self::Command) -> DecisionOf<Self>;
@@ -30,25 +30,26 @@ pub trait Core {
     /// Returns when [`due`](Self::due) must be called next.
     fn deadline(&self) -> Option<Millis>;
 
-    /// Returns the commands whose time has come. The driver submits each one.
+    /// Returns the commands whose timers have expired. The driver submits each one.
     fn due(&mut self, now: Millis) -> Vec<Self::Command>;
 }
 
-/// The core on the leader, and the answers that wait until their records are committed.
+/// The core on the leader, and the responses that wait until their records are committed.
 ///
-/// Positions count the log's records. An answer may depend on every record that was accepted before it, so it
-/// waits until all of them are committed.
+/// A position is a count of the log's records. A response may depend on any record that was accepted before
+/// it, so it waits until all of those are committed.
 pub(crate) struct Leader<C: Core> {
     pub(crate) core: C,
     accepted: u64,
     committed: u64,
     waiting: VecDeque<Waiting<C::Answer>>,
-    /// Answers that also wait for the next record, which the log has not accepted yet.
+    /// Responses to reads that also wait for a future record, whose commit proves that this node is still the
+    /// leader.
     unconfirmed: VecDeque<Waiting<C::Answer>>,
 }
 
 struct Waiting<A> {
-    /// Position up to which the log must be committed before the answer is sent.
+    /// Position up to which the log must be committed before the response is sent.
     position: u64,
     /// Time after which the requester gets an error instead.
     deadline: Millis,
@@ -64,7 +65,7 @@ impl<C: Core> Leader<C> {
         Self { core, accepted: position, committed: position, waiting, unconfirmed }
     }
 
-    /// Returns the position behind the last accepted record.
+    /// Returns the position after the last accepted record.
     pub(crate) fn accepted(&self) -> u64 {
         self.accepted
     }
@@ -79,7 +80,7 @@ impl<C: Core> Leader<C> {
         self.committed >= self.accepted
     }
 
-    /// Applies a decision whose records the log accepted. The decision's answers wait until `deadline` at
+    /// Applies a decision whose records the log accepted. The decision's responses wait until `deadline` at
     /// most.
     pub(crate) fn accept(&mut self, decision: DecisionOf<C>, deadline: Millis) {
         self.core.accept(&decision.records);
@@ -100,42 +101,42 @@ impl<C: Core> Leader<C> {
         self.waiting.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
     }
 
-    /// Holds answers back until the next record is committed, or until `deadline`. A deposed leader cannot
-    /// commit that record.
+    /// Holds responses back until the next record is committed, or until `deadline`. This prevents stale
+    /// reads, because a deposed leader cannot commit that record.
     pub(crate) fn hold_until_confirmed(&mut self, answers: Vec<(Token, C::Answer)>, deadline: Millis) {
         let position = self.accepted + 1;
         let answers = answers.into_iter();
         self.unconfirmed.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
     }
 
-    /// True if answers wait for a record that the log has not accepted yet.
+    /// True if responses are waiting for a record that the log has not accepted yet.
     pub(crate) fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
     }
 
-    /// Takes the answers that wait for a record that the log has not accepted yet.
+    /// Takes the responses that wait for a record that the log has not accepted yet.
     pub(crate) fn take_unconfirmed(&mut self) -> Vec<(Token, C::Answer)> {
         self.unconfirmed.drain(..).map(|held| (held.to, held.answer)).collect()
     }
 
-    /// Notes that the log committed all records before `position`.
+    /// Records that the log has committed all records before `position`.
     pub(crate) fn commit(&mut self, position: u64) {
         self.committed = self.committed.max(position);
     }
 
-    /// Takes the next answer that is due, in the order of the decisions.
+    /// Takes the next response whose records are committed, in the order of the decisions.
     pub(crate) fn poll_answer(&mut self) -> Option<(Token, C::Answer)> {
         let committed = self.committed;
         pop_if(&mut self.waiting, |first| first.position <= committed)
     }
 
-    /// Takes the next answer that has waited too long.
+    /// Takes the next response whose deadline has passed.
     pub(crate) fn poll_overdue(&mut self, now: Millis) -> Option<(Token, C::Answer)> {
         let is_overdue = |first: &Waiting<C::Answer>| first.deadline <= now;
         pop_if(&mut self.waiting, is_overdue).or_else(|| pop_if(&mut self.unconfirmed, is_overdue))
     }
 
-    /// Returns when the next answer has waited too long.
+    /// Returns the time at which the next waiting response times out.
     pub(crate) fn overdue_at(&self) -> Option<Millis> {
         self.waiting.front().into_iter().chain(self.unconfirmed.front()).map(|first| first.deadline).min()
     }

@@ -1,11 +1,11 @@
-//! Runs pure cores that keep their state in a log. The leader decides on a command, and the log stores the
-//! resulting records. The answer is sent when these records can no longer be lost.
+//! Runs pure cores that keep their state in a log. The leader decides on a command, the log stores the
+//! resulting records, and the response is sent once these records can no longer be lost.
 //!
-//! This crate does no I/O, reads no clock and draws no random number. A driver passes commands in and appends
-//! the records of each decision. The driver also reports what the log accepted and committed, and sends the
-//! answers.
+//! This crate does no I/O, reads no clock and draws no random numbers. A driver passes commands in, appends
+//! the records of each decision, reports what the log has accepted and committed, and sends the responses.
 //!
-//! Two runners share the leader's part, [`Core`], and differ in what happens without leadership:
+//! There are two runners. They share the leader's logic, [`Core`], and differ in what happens on a node that
+//! is not the leader:
 //!
 //! - [`Shard`] runs a [`Coordinator`] on one partition of an internal topic. A broker that loses the
 //!   partition drops the state, and the next leader loads it from the log.
@@ -28,8 +28,8 @@ pub use timers::TimerQueue;
 
 use ottla_types::Millis;
 
-/// Identifies the client that waits for an answer. The driver chooses the number, and knows the client's
-/// connection.
+/// Identifies the client that waits for a response. The driver chooses the number, and maps it to the
+/// client's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -39,7 +39,8 @@ pub struct Ctx<'a> {
     pub now: Millis,
     /// Wall clock in milliseconds since the epoch, for timestamps in records.
     pub wall: Millis,
-    /// The earliest wall clock time that may be true, for expiries. It lags while clocks are in doubt.
+    /// The earliest wall clock time that could be correct, for expiry. It lags behind `wall` while the nodes'
+    /// clocks are unconfirmed or disagree.
     pub earliest: Millis,
     /// Random numbers for ids. The log contains the ids, so a replay needs no random numbers.
     pub rng: &'a mut dyn FnMut() -> u64,
@@ -52,31 +53,32 @@ impl Ctx<'_> {
     }
 }
 
-/// Records to log as one atomic batch, and answers to send when these records and all earlier ones are
+/// Records to log as one atomic batch, and responses to send once these records and all earlier ones are
 /// durable.
 ///
-/// A later decision can have the answer to an earlier command. For example, a JoinGroup request waits until
-/// the rebalance ends.
+/// A decision can carry the response to an earlier command. For example, a JoinGroup request gets its
+/// response only when the rebalance ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision<R, A> {
     /// The records, in order.
     pub records: Vec<R>,
-    /// The answers, each with its requester.
+    /// The responses, each with its requester.
     pub answers: Vec<(Token, A)>,
 }
 
 impl<R, A> Decision<R, A> {
-    /// Returns a decision without records and answers.
+    /// Returns a decision without records or responses.
     pub fn nothing() -> Self {
         Self { records: Vec::new(), answers: Vec::new() }
     }
 
-    /// Returns a decision that only answers. The answer still waits for the records of earlier decisions.
+    /// Returns a decision with a response but no records. The response still waits for the records of earlier
+    /// decisions.
     pub fn answer(to: Token, answer: A) -> Self {
         Self { records: Vec::new(), answers: vec![(to, answer)] }
     }
 
-    /// Returns a decision with records, and one answer for when they are durable.
+    /// Returns a decision with records, and one response to send once they are durable.
     pub fn with(records: Vec<R>, to: Token, answer: A) -> Self {
         Self { records, answers: vec![(to, answer)] }
     }

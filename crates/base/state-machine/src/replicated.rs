@@ -1,4 +1,4 @@
-//! Runs a machine over the log of a quorum, whose members all keep the committed state.
+//! Runs a state machine on the log of a quorum, in which every member keeps the committed state.
 
 use std::collections::VecDeque;
 
@@ -6,14 +6,15 @@ use ottla_types::Millis;
 
 use crate::{AuditLine, Core, Ctx, Decision, DecisionOf, Token, leader::Leader};
 
-/// A deterministic machine whose state is replicated to every member of a quorum.
+/// A deterministic state machine that is replicated to every member of a quorum.
 ///
-/// Functions take the state as an argument, because a leader has two states. One has only committed records,
-/// the other also uncommitted ones.
+/// The functions take the state as an argument, because a leader has two states: one reflects only committed
+/// records, and the other also includes uncommitted ones.
 pub trait Machine {
     /// Replicated state: a pure function of the log.
     type State: Clone;
-    /// State of the leader alone, such as sessions, timers and waiting requests.
+    /// State that exists only on the leader and is not replicated, such as sessions, timers and waiting
+    /// requests.
     type SoftState;
     /// A client's request, or an event of a timer.
     type Command;
@@ -25,7 +26,7 @@ pub trait Machine {
     /// Returns the soft state that a new leader starts with. `state` holds all committed records.
     fn lead(state: &Self::State, now: Millis) -> Self::SoftState;
 
-    /// Decides on one command. This cannot fail: a refusal is an answer.
+    /// Decides on one command. This cannot fail, because a rejection is also a response.
     fn decide(
         state: &Self::State,
         soft: &mut Self::SoftState,
@@ -49,13 +50,14 @@ pub trait Machine {
     /// the log.
     fn apply(state: &mut Self::State, record: &Self::Record);
 
-    /// Notes that the leader stood still for `ms` before `now`. It could receive no commands in that time.
+    /// Reports that the leader was paused for `ms` before `now`, and could not receive commands during that
+    /// time.
     fn paused(_state: &Self::State, _soft: &mut Self::SoftState, _now: Millis, _ms: i64) {}
 
     /// Returns when [`due`](Self::due) must be called next.
     fn deadline(soft: &Self::SoftState) -> Option<Millis>;
 
-    /// Returns the commands whose time has come.
+    /// Returns the commands whose timers have expired.
     fn due(state: &Self::State, soft: &mut Self::SoftState, now: Millis) -> Vec<Self::Command>;
 }
 
@@ -89,11 +91,11 @@ impl<M: Machine> Core for Ahead<M> {
     }
 }
 
-/// A machine on one member of the quorum.
+/// A state machine on one member of the quorum.
 ///
-/// For each command the driver calls [`draft`](Self::draft), proposes the records, and calls
-/// [`accept`](Self::accept) when the log accepted them. The driver calls [`commit`](Self::commit) for each
-/// committed record, and then [`poll_answer`](Self::poll_answer) until no answer is left.
+/// For each command, the driver calls [`draft`](Self::draft), proposes the records, and calls
+/// [`accept`](Self::accept) once the log has accepted them. It calls [`commit`](Self::commit) for each
+/// committed record, and then [`poll_answer`](Self::poll_answer) until no response is left.
 pub struct Replicated<M: Machine> {
     committed: M::State,
     applied: u64,
@@ -116,7 +118,7 @@ impl<M: Machine> Replicated<M> {
         self.leader.is_some()
     }
 
-    /// Starts to lead.
+    /// Makes this member the leader.
     ///
     /// Call this only after this member has applied a record of its own term. Before that, its committed
     /// state may be incomplete.
@@ -156,7 +158,7 @@ impl<M: Machine> Replicated<M> {
     /// If this member does not lead.
     pub fn accept(&mut self, decision: Decision<M::Record, M::Answer>) {
         let leader = self.leader.as_mut().expect("accept follows a draft of the same term");
-        // Answers need no deadline: the driver fails them when leadership is lost.
+        // Responses need no deadline, because the driver fails them when leadership is lost.
         leader.accept(decision, Millis(i64::MAX));
     }
 
@@ -185,7 +187,7 @@ impl<M: Machine> Replicated<M> {
         }
     }
 
-    /// Takes the next answer that is due, in the order of the decisions.
+    /// Takes the next response whose records are committed, in the order of the decisions.
     pub fn poll_answer(&mut self) -> Option<(Token, M::Answer)> {
         self.leader.as_mut()?.poll_answer()
     }
@@ -195,14 +197,14 @@ impl<M: Machine> Replicated<M> {
         self.leader.as_ref()?.core.deadline()
     }
 
-    /// Tells a leading machine that this member stood still for `ms` before `now`.
+    /// If this member leads, tells the state machine that it was paused for `ms` before `now`.
     pub fn paused(&mut self, now: Millis, ms: i64) {
         if let Some(leader) = &mut self.leader {
             M::paused(&leader.core.state, &mut leader.core.soft, now, ms);
         }
     }
 
-    /// Returns the commands whose time has come. The driver drafts each one.
+    /// Returns the commands whose timers have expired. The driver passes each one to `draft`.
     pub fn due(&mut self, now: Millis) -> Vec<M::Command> {
         self.leader.as_mut().map(|leader| leader.core.due(now)).unwrap_or_default()
     }

@@ -1,4 +1,9 @@
 //! Runs a coordinator on one partition of an internal topic, such as `__consumer_offsets`.
+//!
+//! When the broker becomes the partition's leader, the coordinator's state is loaded from the log. From then
+//! on, each decision is appended to the log, and its responses and side effects wait until the records are
+//! durable. A read that must not be stale waits until a later record is durable, which a deposed leader
+//! cannot achieve. If no request writes such a record, the shard writes a barrier, which changes no state.
 
 use std::collections::VecDeque;
 
@@ -7,13 +12,13 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, ProducerEpoch, ProducerId};
 
 use crate::{Core, Ctx, Decision, DecisionOf, Token, leader::Leader};
 
-/// Time in milliseconds after which a request fails if earlier records have already missed their deadline.
+/// Shortened request timeout in milliseconds, used while earlier records have already missed their deadline.
 const STALLED_WAIT_MS: i64 = 1_000;
 
 /// A core whose state is loaded from a partition when this broker becomes its leader.
 pub trait Coordinator: Core {
-    /// Work outside of the log that must not begin before a decision is durable, such as writing transaction
-    /// markers.
+    /// A side effect outside of the log that must not begin before a decision is durable, such as writing
+    /// transaction markers.
     type Work: Send;
 
     /// The component's name in Kafka's log lines, such as `GroupCoordinator`.
@@ -30,8 +35,8 @@ pub trait Coordinator: Core {
         None
     }
 
-    /// True if two neighbouring records of a decision must be in one batch, so that a crash keeps both or
-    /// none.
+    /// True if two adjacent records of a decision must be in the same batch, so that a crash keeps either
+    /// both or neither.
     fn is_inseparable(_previous: &Self::Record, _next: &Self::Record) -> bool {
         false
     }
@@ -41,10 +46,11 @@ pub trait Coordinator: Core {
         false
     }
 
-    /// Estimates the memory of the state in bytes. May look at each group or id, so callers ask seldom.
+    /// Estimates the memory usage of the state in bytes. It may visit every group or id, so call it rarely.
     fn memory(&self) -> usize;
 
-    /// Estimates the bytes of the group or id that a command creates. Commands with 0 need no free memory.
+    /// Estimates the size in bytes of the group or id that a command creates. A command for which this is 0
+    /// needs no free memory.
     fn growth(&self, command: &Self::Command) -> usize;
 
     /// Returns the event that expires idle state while memory is short, if any state may expire early.
@@ -52,17 +58,18 @@ pub trait Coordinator: Core {
         None
     }
 
-    /// Adds the effect of a later event to an earlier one of its kind, and returns true. So a shard that
-    /// cannot load keeps only one event of each kind.
+    /// Merges a later event into an earlier one of the same kind, and returns whether it did. A shard that
+    /// keeps failing to load therefore queues only one event of each kind.
     fn merge(earlier: &mut Self::Command, later: &Self::Command) -> bool;
 
-    /// True if a deposed leader must not answer this read. The answer then waits until a later record is
-    /// durable. A coordinator with such reads also implements [`barrier`](Self::barrier).
+    /// True for a read that a deposed leader must not serve. Its response waits until a later record is
+    /// durable. A coordinator with such reads must also implement [`barrier`](Self::barrier).
     fn needs_confirmation(_: &Self::Command) -> bool {
         false
     }
 
-    /// Decides on records that change no state. They confirm leadership if no request writes a record.
+    /// Returns records that change no state. Committing them confirms leadership when no request writes a
+    /// record.
     fn barrier(&mut self) -> Vec<Self::Record> {
         Vec::new()
     }
@@ -82,10 +89,10 @@ pub trait Coordinator: Core {
     /// Applies the marker that ends a transaction of the partition.
     fn load_marker(&mut self, producer: ProducerId, committed: bool);
 
-    /// Starts to lead after the whole partition was loaded: sessions and timers begin.
+    /// Starts sessions and timers once the whole partition has been loaded.
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> DecisionOf<Self>;
 
-    /// Undoes a decision whose records the log refused, and returns its answers with `error`.
+    /// Undoes a decision whose records the log refused, and returns its responses with `error`.
     fn refused(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -96,7 +103,7 @@ pub trait Coordinator: Core {
     /// Returns a response of the same type as `answer`, with `error`.
     fn failed(answer: Self::Answer, error: ErrorCode) -> Self::Answer;
 
-    /// Takes the work that the accepted records cause.
+    /// Takes the side effects of the accepted records.
     fn take_work(&mut self) -> Vec<Self::Work>;
 
     /// Takes the log lines that decisions wrote for operators.
@@ -130,7 +137,7 @@ pub struct Marker {
 #[error("{0}")]
 pub struct RecordError(pub &'static str);
 
-/// The log refused a part of a decision's records.
+/// Reports that the log refused some or all of a decision's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// Number of records that the log accepted before the refused ones.
@@ -141,10 +148,10 @@ pub struct Refusal {
 
 /// A partition that this broker leads, and its coordinator.
 ///
-/// The driver passes each decision's records to the log and reports the result by
-/// [`appended`](Self::appended). When the records are durable, the driver calls [`commit`](Self::commit).
-/// After each call, it sends the answers of [`poll_answer`](Self::poll_answer), and does the work of
-/// [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the decision of
+/// The driver passes each decision's records to the log and reports the result with
+/// [`appended`](Self::appended). When the records are durable, it calls [`commit`](Self::commit). After each
+/// call, it sends the responses from [`poll_answer`](Self::poll_answer) and performs the side effects from
+/// [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the decision from
 /// [`poll_barrier`](Self::poll_barrier).
 pub struct Shard<C: Coordinator> {
     epoch: LeaderEpoch,
@@ -152,7 +159,7 @@ pub struct Shard<C: Coordinator> {
     /// True if records did not become durable in time. The log still has these records, so the coordinator's
     /// state includes them.
     stalled: bool,
-    /// Work that waits until the log is committed up to a position.
+    /// Side effects, each with the position up to which the log must be committed first.
     work: VecDeque<(u64, C::Work)>,
     stage: Stage<C>,
 }
@@ -172,7 +179,7 @@ pub enum ShardState {
 
 enum Stage<C: Coordinator> {
     Loading {
-        /// Events that came during loading. No client waits for them.
+        /// Events that arrived during loading. No client waits for them.
         kept: Vec<C::Command>,
         /// Loading failed and will be retried.
         failed: bool,
@@ -182,7 +189,7 @@ enum Stage<C: Coordinator> {
 }
 
 impl<C: Coordinator> Shard<C> {
-    /// Returns a shard that is loading. An answer fails if its records are not durable after `timeout_ms`.
+    /// Returns a shard that is loading. A request fails if its records are not durable within `timeout_ms`.
     pub fn new(epoch: LeaderEpoch, timeout_ms: i64) -> Self {
         let stage = Stage::Loading { kept: Vec::new(), failed: false };
         Self { epoch, timeout_ms, stalled: false, work: VecDeque::new(), stage }
@@ -215,7 +222,7 @@ impl<C: Coordinator> Shard<C> {
         Some((decision, kept))
     }
 
-    /// Notes that loading failed. Returns false if leadership was lost, so that no retry is needed.
+    /// Records that loading failed. Returns false if leadership was lost, in which case no retry is needed.
     ///
     /// Until a retry succeeds, requests get `NOT_COORDINATOR`. `COORDINATOR_LOAD_IN_PROGRESS` would make
     /// clients wait too long.
@@ -226,7 +233,7 @@ impl<C: Coordinator> Shard<C> {
         !self.is_closed()
     }
 
-    /// Ends leadership. All later requests get `error`. The driver answers all waiting clients with an error.
+    /// Ends leadership. All later requests get `error`, and the driver fails all waiting requests.
     pub fn close(&mut self, error: ErrorCode) {
         self.stage = Stage::Closed(error);
         self.work.clear();
@@ -293,10 +300,11 @@ impl<C: Coordinator> Shard<C> {
         self.decide(ctx, from, command).ok()
     }
 
-    /// Returns a decision that confirms leadership for all reads that wait for it.
+    /// Returns a decision that confirms leadership for all reads that wait for confirmation.
     ///
-    /// Returns `None` while earlier records are not durable. So reads add at most one record per round of
-    /// replication. No record is needed if the log commits without other brokers: `commits_alone` tells that.
+    /// Returns `None` while earlier records are not yet durable, so that reads add at most one record per
+    /// round of replication. The decision needs no record if `commits_alone` returns true, which means that
+    /// the log commits without other brokers.
     pub fn poll_barrier(&mut self, commits_alone: impl FnOnce(LeaderEpoch) -> bool) -> Option<DecisionOf<C>> {
         let Stage::Leading(leader) = &mut self.stage else { return None };
         if !leader.has_unconfirmed() {
@@ -312,12 +320,13 @@ impl<C: Coordinator> Shard<C> {
         Some(Decision { records, answers: leader.take_unconfirmed() })
     }
 
-    /// Returns when an answer that begins to wait at `now` fails.
+    /// Returns the deadline of a response that begins to wait at `now`.
     fn answer_deadline(&self, now: Millis) -> Millis {
         now.plus(if self.stalled { STALLED_WAIT_MS } else { self.timeout_ms })
     }
 
-    /// Takes over the latest decision after the driver passed its records to the log.
+    /// Applies the latest decision after the driver has passed its records to the log. If the log refused
+    /// some of them, the coordinator undoes those.
     pub fn appended(&mut self, ctx: &mut Ctx<'_>, mut decision: DecisionOf<C>, result: Result<(), Refusal>) {
         let deadline = self.answer_deadline(ctx.now);
         let Stage::Leading(leader) = &mut self.stage else { return };
@@ -339,7 +348,7 @@ impl<C: Coordinator> Shard<C> {
         if let Stage::Leading(leader) = &self.stage { leader.accepted() } else { 0 }
     }
 
-    /// Notes that the first `position` accepted records are durable.
+    /// Records that the first `position` accepted records are durable.
     pub fn commit(&mut self, position: u64) {
         if let Stage::Leading(leader) = &mut self.stage {
             debug_assert!(position <= leader.accepted(), "only accepted records become durable");
@@ -348,13 +357,14 @@ impl<C: Coordinator> Shard<C> {
         }
     }
 
-    /// True if records are late. Answers that depend on them fail, because the log may still lose these
-    /// records.
+    /// True if records did not become durable in time. Requests that depend on them fail, because the log may
+    /// still lose these records.
     pub fn is_stalled(&self) -> bool {
         self.stalled
     }
 
-    /// Takes the next answer to send. Answers that waited too long say `COORDINATOR_NOT_AVAILABLE`.
+    /// Takes the next response to send. A response whose deadline has passed gets
+    /// `COORDINATOR_NOT_AVAILABLE`.
     pub fn poll_answer(&mut self, now: Millis) -> Option<(Token, C::Answer)> {
         let Stage::Leading(leader) = &mut self.stage else { return None };
         if let Some(answer) = leader.poll_answer() {
@@ -365,7 +375,7 @@ impl<C: Coordinator> Shard<C> {
         Some((token, C::failed(answer, error_for_client(ErrorCode::REQUEST_TIMED_OUT))))
     }
 
-    /// Takes the next work whose records are durable.
+    /// Takes the next side effect whose records are durable.
     pub fn poll_work(&mut self) -> Option<C::Work> {
         let Stage::Leading(leader) = &self.stage else { return None };
         self.work.pop_front_if(|(position, _)| *position <= leader.committed()).map(|(_, work)| work)
@@ -382,14 +392,15 @@ impl<C: Coordinator> Shard<C> {
         leader.core.deadline().into_iter().chain(leader.overdue_at()).min()
     }
 
-    /// Returns the commands whose time has come. The driver submits each one by [`notify`](Self::notify).
+    /// Returns the commands whose timers have expired. The driver submits each one with
+    /// [`notify`](Self::notify).
     pub fn due(&mut self, now: Millis) -> Vec<C::Command> {
         if let Stage::Leading(leader) = &mut self.stage { leader.core.due(now) } else { Vec::new() }
     }
 }
 
-/// Translates an error of the log as Kafka's coordinators do. Clients retry, on this broker or on another
-/// one.
+/// Translates an error of the log into an error for the client, as Kafka's coordinators do, so that the
+/// client retries on this broker or on another one.
 fn error_for_client(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION

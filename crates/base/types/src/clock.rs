@@ -36,11 +36,12 @@ pub fn millis(ms: impl Into<i64>) -> Duration {
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock time, as written into records. It may jump.
     fn wall(&self) -> Millis;
-    /// Returns the earliest wall clock time that may be true. Every deletion and expiry uses it (ADR 0049).
+    /// Returns the earliest wall clock time that could be correct. All deletions and expiries use it, so that
+    /// a clock that is ahead cannot delete fresh data (ADR 0049).
     fn earliest(&self) -> Millis {
         self.wall()
     }
-    /// Returns the machine's wall clock time, also after a step that no other node has confirmed yet.
+    /// Returns the time of the system clock, even after a jump that no other node has confirmed yet.
     fn uncorrected(&self) -> Millis {
         self.wall()
     }

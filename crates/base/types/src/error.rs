@@ -30,7 +30,7 @@ codes! {
     NONE = 0;
     /// The requested offset is outside the range of the log.
     OFFSET_OUT_OF_RANGE = 1;
-    /// A record batch has a wrong checksum, or is otherwise damaged.
+    /// A record batch has a wrong checksum, or is otherwise corrupt.
     CORRUPT_MESSAGE = 2;
     /// The broker does not know this topic or partition.
     UNKNOWN_TOPIC_OR_PARTITION = 3;
@@ -66,7 +66,7 @@ codes! {
     RECORD_LIST_TOO_LARGE = 18;
     /// The partition has fewer in-sync replicas than `min.insync.replicas`. Nothing was written.
     NOT_ENOUGH_REPLICAS = 19;
-    /// The in-sync set became too small after the records were written.
+    /// The ISR became too small after the records were written.
     NOT_ENOUGH_REPLICAS_AFTER_APPEND = 20;
     /// The value of `acks` is invalid.
     INVALID_REQUIRED_ACKS = 21;
@@ -140,7 +140,7 @@ codes! {
     OPERATION_NOT_ATTEMPTED = 55;
     /// A disk failed while the broker accessed the log.
     KAFKA_STORAGE_ERROR = 56;
-    /// The log dir is not among those of the broker.
+    /// The broker has no such log directory.
     LOG_DIR_NOT_FOUND = 57;
     /// SASL authentication failed.
     SASL_AUTHENTICATION_FAILED = 58;
@@ -240,7 +240,7 @@ codes! {
     TRANSACTIONAL_ID_NOT_FOUND = 105;
     /// The fetch session contains topics with inconsistent ids.
     FETCH_SESSION_TOPIC_ID_ERROR = 106;
-    /// A replica may not join the in-sync set, because its broker is fenced, stopping or newly registered.
+    /// A replica may not join the ISR, because its broker is fenced, shutting down or newly registered.
     INELIGIBLE_REPLICA = 107;
     /// A new leader was elected while the request was processed.
     NEW_LEADER_ELECTED = 108;
@@ -324,9 +324,9 @@ impl fmt::Display for ErrorCode {
 /// An error for a client. It becomes part of a response and does not mean that this process failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
-    /// Code for the client's program.
+    /// The error code, on which the client acts.
     pub code: ErrorCode,
-    /// Text for the client's user.
+    /// A human-readable description.
     pub message: Option<Cow<'static, str>>,
 }
 

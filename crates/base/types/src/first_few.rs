@@ -1,8 +1,8 @@
-//! Lists in log lines: a count, and the first few names.
+//! Abbreviates long lists in log lines to the first few names and a count.
 
 use std::fmt::{self, Write as _};
 
-/// Maximum length of one name in bytes. A longer name is cut.
+/// Maximum length of one name in bytes. A longer name is truncated.
 const MAX_NAME: usize = 1000;
 
 /// Counts names and keeps the first few. Prints as `a-0, a-1 and 998 more`.
@@ -15,19 +15,19 @@ pub struct FirstFew {
 }
 
 impl Default for FirstFew {
-    /// Returns a list with room for about five partitions.
+    /// Returns a list with capacity for about five partition names.
     fn default() -> Self {
         Self::new(150)
     }
 }
 
 impl FirstFew {
-    /// Returns an empty list. It keeps no further name once its text has `max_bytes`.
+    /// Returns an empty list that stops keeping names once its text has reached `max_bytes`.
     pub fn new(max_bytes: usize) -> Self {
         Self { count: 0, shown: 0, text: String::new(), max_bytes }
     }
 
-    /// Counts a name. Formats the name only if the list has room.
+    /// Counts a name, and formats it only if the list is not full.
     pub fn push(&mut self, name: impl fmt::Display) {
         self.count += 1;
         if self.is_full() {
@@ -44,7 +44,7 @@ impl FirstFew {
         self.shown += 1;
     }
 
-    /// True if the list keeps no further name.
+    /// True if further names are only counted.
     pub fn is_full(&self) -> bool {
         self.text.len() >= self.max_bytes
     }

@@ -6,7 +6,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// Topic with the state of share groups.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
-/// Topic with the facts about remote segments (KIP-405). As in Kafka, responses do not mark it as internal.
+/// Topic with the metadata of remote segments (KIP-405). As in Kafka, responses do not mark it as internal.
 pub const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 /// Topic of the cluster's metadata log. It is not part of the metadata, so clients do not see it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -17,7 +17,8 @@ pub fn is_internal_topic(name: &str) -> bool {
     matches!(name, OFFSETS_TOPIC | TRANSACTIONS_TOPIC | SHARE_STATE_TOPIC)
 }
 
-/// True if the topic has the brokers' own state. No request may grow, purge or delete such a topic.
+/// True if the topic stores the brokers' own state. No request may add partitions to such a topic, delete its
+/// records, or delete it.
 #[must_use]
 pub fn is_protected_topic(name: &str) -> bool {
     is_internal_topic(name) || name == REMOTE_METADATA_TOPIC

@@ -1,7 +1,7 @@
 //! Types that every crate shares: ids, offsets, epochs, error codes, time.
 //!
-//! Also has the backoff of retries and the limit for repeated warnings. The rules of a subject belong
-//! elsewhere.
+//! The crate also has retry backoff and rate limiting for repeated warnings. Logic that is specific to one
+//! subject belongs in that subject's crates.
 
 mod backoff;
 mod clock;
@@ -45,12 +45,13 @@ pub type ProducerEpoch = i16;
 /// `i32::MAX`.
 pub type Sequence = i32;
 
-/// Maximum length of a topic name in bytes. No topic has a longer name, but a request may have 32 kB.
+/// Maximum length of a topic name in bytes. No topic has a longer name, but a name in a request may be up to
+/// 32 kB long.
 pub const MAX_TOPIC_NAME: usize = 249;
 /// No producer id: the batch is not idempotent.
 pub const NO_PRODUCER_ID: ProducerId = -1;
 /// No leader: the partition is offline.
 pub const NO_LEADER: NodeId = -1;
-/// The command with which an operator ends the wait of all partitions without a leader.
+/// The command with which an operator forces an unclean election for all leaderless partitions.
 pub const UNCLEAN_ELECTION_COMMAND: &str =
     "ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions";

@@ -1,11 +1,12 @@
-//! The state of a topic that a mirror copies from another cluster (KIP-1279, docs/adr/0079).
+//! The state of a topic that is mirrored from another cluster (KIP-1279, docs/adr/0079).
 
 use crate::{LeaderEpoch, ProducerId};
 
-/// The state of a mirrored topic. A switch passes through the states in this order.
+/// The state of a mirror topic. A cutover passes through the states in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MirrorState {
-    /// An existing topic takes no more records. It becomes a copy when its own transactions have ended.
+    /// An existing topic has stopped accepting records, and becomes a mirror topic once its own transactions
+    /// have ended.
     Starting,
     /// Leaders copy batches from the source.
     Mirroring,
@@ -29,18 +30,19 @@ impl MirrorState {
         }
     }
 
-    /// Reads a name. A state of a newer version counts as paused, because that changes no record.
+    /// Parses a name. An unknown state from a newer version counts as paused, because no records change in
+    /// that state.
     pub fn named(name: &str) -> Self {
         let others = [Self::Starting, Self::Mirroring, Self::Stopping, Self::Stopped];
         others.into_iter().find(|state| state.name() == name).unwrap_or(Self::Paused)
     }
 
-    /// True if the next offset of each partition belongs to the source.
+    /// True if the source cluster assigns the next offset of each partition.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Mirroring | Self::Paused)
     }
 
-    /// True if the topic is a copy, or becomes one.
+    /// True if the topic is a mirror topic or is becoming one, and its cutover has not begun.
     pub fn precedes_switch(self) -> bool {
         self < Self::Stopping
     }
@@ -51,13 +53,14 @@ impl MirrorState {
     }
 }
 
-/// The last finished switch of a topic. With it, a leader can write the switch's markers again.
+/// The last completed cutover of a topic. It has what a leader needs to rewrite the cutover's markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FinishedSwitch {
-    /// Batches from this leader epoch on were written in this cluster.
+    /// Batches with this or a higher leader epoch were written in this cluster.
     pub own_epoch: LeaderEpoch,
-    /// Number of partitions at that time. Later ones have no copied batch, although their epochs are lower.
+    /// Number of partitions at the cutover. Partitions added later have no mirrored batches, although their
+    /// epochs are lower than `own_epoch`.
     pub partitions: i32,
-    /// Both clusters may have issued the producer ids below this one.
+    /// Producer ids below this one may have been issued by both clusters.
     pub old_ids: ProducerId,
 }

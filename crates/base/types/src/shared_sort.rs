@@ -1,7 +1,8 @@
 //! Sorts that compile quickly, for code outside of the data path.
 //!
-//! The standard library compiles a whole sort, about 6 kB of code, for each closure. `collect` does that for
-//! each iterator that fills a `BTreeMap`, too.
+//! The standard library's sort is monomorphized for each closure, which generates about 6 kB of code each
+//! time. The same happens for each iterator that is collected into a `BTreeMap`, because `collect` sorts the
+//! items. The functions here share a single copy of the sort, or avoid it.
 
 use std::cmp::Ordering;
 
@@ -30,7 +31,8 @@ fn sorting_swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<
     sources.sort_by(|a, b| compare(*a, *b));
     let mut swaps = Vec::new();
     for start in 0..len {
-        // Each swap finishes one place of a cycle. A finished place is its own source.
+        // Each swap puts one element of a permutation cycle into its final position, which is then marked by
+        // being its own source.
         let mut at = start;
         while sources[at] != start {
             let source = std::mem::replace(&mut sources[at], at);

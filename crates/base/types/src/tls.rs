@@ -1,9 +1,10 @@
-//! TLS settings. They are outside of `ottla-config`, so that a new key does not rebuild `ottla-tls`.
+//! TLS settings. They are outside of `ottla-config`, so that adding a setting there does not rebuild
+//! `ottla-tls`.
 
-/// The key that names the files with revocation lists.
+/// The setting that lists the files with certificate revocation lists.
 pub const REVOCATION_LISTS: &str = "ottla.ssl.crl.location";
 
-/// Place and format of a key store or a trust store.
+/// Location and format of a key store or a trust store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyStoreConfig {
     /// `ssl.keystore.type` or `ssl.truststore.type`, in upper case: JKS, JCEKS, PKCS12 or PEM.
@@ -17,17 +18,17 @@ pub struct KeyStoreConfig {
 }
 
 impl KeyStoreConfig {
-    /// Reads the settings `ssl.keystore.*`. `get` returns the value of a key, also an empty one.
+    /// Reads the settings `ssl.keystore.*`. `get` must return a setting's value even if it is empty.
     pub fn of_keys(get: impl Fn(&str) -> Option<String>) -> Self {
         Self::read("certificate.chain", |end| get(&format!("ssl.keystore.{end}")))
     }
 
-    /// Reads the settings `ssl.truststore.*`. `get` returns the value of a key, also an empty one.
+    /// Reads the settings `ssl.truststore.*`. `get` must return a setting's value even if it is empty.
     pub fn of_trust(get: impl Fn(&str) -> Option<String>) -> Self {
         Self::read("certificates", |end| get(&format!("ssl.truststore.{end}")))
     }
 
-    /// True if any setting besides the format is there.
+    /// True if any setting other than the format is present.
     pub fn is_set(&self) -> bool {
         self.location.is_some() || self.certificates.is_some() || self.password.is_some()
     }
@@ -36,8 +37,8 @@ impl KeyStoreConfig {
         let text = |end| get(end).filter(|text| !text.is_empty());
         let format = text("type").unwrap_or("JKS".into()).to_uppercase();
         let location = text("location");
-        // The password of a file may be empty. Without such a file, an empty value means that there is no
-        // password.
+        // A store file that is not PEM may have an empty password. In all other cases, an empty value means
+        // that there is no password.
         let password = if location.is_some() && format != "PEM" { get("password") } else { text("password") };
         Self { format, location, password, certificates: text(certificates) }
     }
@@ -60,7 +61,7 @@ pub enum ClientAuth {
 pub struct TlsConfig {
     /// The store with this node's certificates.
     pub key_store: KeyStoreConfig,
-    /// `ssl.keystore.key`: the private key as PEM text, if `key_store` is no file.
+    /// `ssl.keystore.key`: the private key as PEM text, if `key_store` is not a file.
     pub key: Option<String>,
     /// `ssl.key.password`.
     pub key_password: Option<String>,
@@ -76,7 +77,8 @@ pub struct TlsConfig {
     pub protocols: Vec<String>,
     /// `ssl.cipher.suites`. Empty for all.
     pub cipher_suites: Vec<String>,
-    /// True if other nodes must prove their host names: `ssl.endpoint.identification.algorithm` is not empty.
+    /// True if the host names of other nodes are verified: `ssl.endpoint.identification.algorithm` is not
+    /// empty.
     pub checks_host_names: bool,
     /// `ssl.principal.mapping.rules`.
     pub principal_rules: String,

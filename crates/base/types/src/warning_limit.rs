@@ -8,23 +8,23 @@ use std::{
 
 use crate::Millis;
 
-/// Admits one warning about each subject. After `SUBJECTS` warnings, the limit admits none for `QUIET_MS`,
-/// and then forgets all subjects.
+/// Allows one warning per distinct subject. After warnings about `SUBJECTS` subjects, it suppresses all
+/// warnings for `QUIET_MS`, and then forgets the subjects.
 #[derive(Debug, Default)]
 pub struct WarningLimit<const SUBJECTS: usize, const QUIET_MS: i64>(Mutex<Warned>);
 
-/// Admits each text once, and needs no clock. Use it with [`warn_once!`](crate::warn_once).
+/// Allows each warning text once, and needs no clock. Use it with [`warn_once!`](crate::warn_once).
 pub type WarnOnce = WarningLimit<100, 0>;
 
-/// Admits one warning per minute about a lasting problem, even if the problem comes and goes.
+/// Allows one warning per minute about a persistent problem, even if the problem comes and goes.
 pub type WarnEachMinute = WarningLimit<1, 60_000>;
 
 #[derive(Debug, Default)]
 struct Warned {
-    /// Hashes of the subjects, so that a client's long names take no memory.
+    /// Hashes of the subjects, so that long names supplied by clients take no extra memory.
     subjects: BTreeSet<u64>,
     last_warning: Millis,
-    /// True from a warning until the end of the problem.
+    /// True if a warning was logged and the problem has not ended yet.
     is_reported: bool,
 }
 
@@ -46,8 +46,8 @@ impl<const SUBJECTS: usize, const QUIET_MS: i64> WarningLimit<SUBJECTS, QUIET_MS
         is_new
     }
 
-    /// Notes that the problem is gone. True if there was a warning, so that the caller can log the recovery.
-    /// A limit without a quiet time admits all subjects again.
+    /// Records that the problem is gone, and returns true if there was a warning, so that the caller can log
+    /// the recovery. If `QUIET_MS` is 0, all subjects may be warned about again.
     pub fn ends(&self) -> bool {
         let mut warned = self.lock();
         if QUIET_MS == 0 {

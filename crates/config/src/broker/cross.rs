@@ -1,4 +1,4 @@
-//! Checks keys that depend on each other. Kafka has the same rules and error messages.
+//! Validates settings that depend on each other, with Kafka's rules and error messages.
 
 use crate::{
     broker::BrokerConfig,
@@ -62,7 +62,7 @@ fn not_empty(layers: &Layers, rules: &mut Vec<Rule>) {
     }
     let required = [
         ("process.roles", "set it to broker,controller for a node that is both"),
-        ("node.id", "give every process of the cluster a number of its own, for example node.id=1"),
+        ("node.id", "give every node of the cluster a unique id, for example node.id=1"),
         ("controller.listener.names", "set it to CONTROLLER and give listeners an entry of that name"),
     ];
     for (key, remedy) in required {
@@ -114,7 +114,7 @@ fn voters(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
             "give this broker another node.id, or set process.roles=broker,controller",
         ));
     }
-    // A process with both roles and without voters is a quorum by itself.
+    // A combined broker and controller needs no voters, because it then forms a quorum on its own.
     if config.is_broker && !config.is_controller && ids.is_empty() && quorum.bootstrap_servers.is_empty() {
         rules.push(Rule::new(
             KEY,

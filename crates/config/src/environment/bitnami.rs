@@ -1,6 +1,8 @@
-//! Keys that Bitnami's image makes of its variables: defaults, logins, and key stores.
+//! Derives the settings that Bitnami's Kafka image generates from its environment variables: defaults, SASL
+//! users, and key stores.
 //!
-//! Keys that were set stay as they are. Unlike that image, Ottla has no default passwords.
+//! Settings that were set explicitly are never overwritten. Unlike that image, Ottla has no default
+//! passwords.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -22,7 +24,7 @@ use crate::{
 
 const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
 
-/// A name and its password.
+/// A user name and its password.
 type User = (String, String);
 
 /// True if this module reads the variable.
@@ -31,15 +33,15 @@ pub(super) fn reads(variable: &str) -> bool {
     BITNAMI.iter().any(|names| names.iter().any(is_named))
 }
 
-/// The variables of a container for Bitnami's image.
+/// The Bitnami-specific variables in the environment.
 pub(crate) struct Bitnami {
-    /// Values of the variables in [`BITNAMI`], by their newest names.
+    /// Values of the variables in [`BITNAMI`], each under its current name even if an older alias was set.
     values: BTreeMap<&'static str, String>,
     files: ReadFile,
 }
 
 impl Bitnami {
-    /// Reads the variables. `None` if none of them is for Bitnami's image.
+    /// Reads the variables. Returns `None` if the environment has none that is specific to Bitnami's image.
     ///
     /// # Errors
     /// If the file of a variable `NAME_FILE` cannot be read.
@@ -73,10 +75,12 @@ impl Bitnami {
         self.values.get(variable).map(String::as_str)
     }
 
-    /// Adds the defaults of a start without a file. `given` has all keys that were set.
+    /// Adds Bitnami's defaults for a node that starts without a configuration file. `given` holds all
+    /// settings that were set explicitly.
     ///
     /// # Errors
-    /// If there are passwords, but no listeners. Old images then demand a login on their default listeners.
+    /// If client passwords are set but listeners are not. Old Bitnami images then require authentication on
+    /// their default listeners.
     pub(crate) fn add_defaults(&self, given: &Settings, variables: &mut Flat) -> Result<(), ConfigErrors> {
         let mut default = |key: &str, text: &str| {
             if given.get(key).is_none() && !variables.settings.contains_key(key) {
@@ -88,7 +92,7 @@ impl Bitnami {
             if self.get(CLIENT_PASSWORDS).is_some() {
                 let remedy = "set KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092 and \
                               KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT";
-                return Err(refuse(CLIENT_PASSWORDS, "no listener asks for a login", remedy));
+                return Err(refuse(CLIENT_PASSWORDS, "no listener requires authentication", remedy));
             }
             let all = [("broker", "PLAINTEXT://:9092"), ("controller", "CONTROLLER://:9093")];
             let own: Vec<_> =
@@ -97,7 +101,8 @@ impl Bitnami {
                 default("listeners", &own.join(","));
             }
         }
-        // Bitnami's internal topics have one replica. Kafka's default stays if three brokers are certain.
+        // Bitnami's image gives the internal topics one replica. Kafka's default is kept only if the voters
+        // prove that there are at least three brokers.
         let is_combined = roles.contains("broker") && roles.contains("controller");
         if !is_combined || entries(given, "controller.quorum.voters").count() < 3 {
             for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
@@ -109,7 +114,7 @@ impl Bitnami {
         Ok(())
     }
 
-    /// Adds the keys for TLS and SASL that the listeners need. Returns warnings.
+    /// Adds the TLS and SASL settings that the listeners need, and returns warnings.
     ///
     /// # Errors
     /// If a listener lacks its key store or its passwords.
@@ -127,17 +132,18 @@ impl Bitnami {
                 "{CLIENT_PASSWORDS} protects nothing, because no listener of this node uses SASL"
             ));
         }
-        // A stray variable must not replace the users of a login file.
+        // A stray variable must not replace the users defined in a JAAS file.
         if settings.logins().keys().any(|context| context.ends_with("KafkaServer")) {
             let unused =
                 self.values.keys().filter(|name| name.contains("PASSWORD") && !name.contains("CERT"));
-            warnings.extend(unused.map(|name| format!("{name} has no effect: the login file has the users")));
+            warnings.extend(unused.map(|name| format!("{name} has no effect: the JAAS file has the users")));
             return Ok(warnings);
         }
         for (listener, _) in with_sasl {
             self.add_logins(settings, listener, &clients)?;
         }
-        // Only a controller creates users, and it may have no listener with SASL itself.
+        // The initial SCRAM users are collected even without a SASL listener, because the controller creates
+        // them and may have no such listener itself.
         for mechanism in [SaslMechanism::ScramSha256, SaslMechanism::ScramSha512] {
             let mut users: BTreeMap<_, _> = clients.iter().cloned().collect();
             for (key, user) in [(BETWEEN_BROKERS, self.broker()), (TO_CONTROLLERS, self.controller())] {
@@ -170,7 +176,7 @@ impl Bitnami {
         Some((name.to_owned(), self.get(&format!("{prefix}_PASSWORD"))?.to_owned()))
     }
 
-    /// Adds the mechanisms and the login modules of a listener with SASL.
+    /// Adds the enabled mechanisms and the JAAS login modules of a SASL listener.
     fn add_logins(
         &self,
         settings: &mut Settings,
@@ -186,8 +192,8 @@ impl Bitnami {
             ("KAFKA_CONTROLLER_PASSWORD", self.controller(), Vec::new())
         } else if is_between_brokers(settings, listener) {
             set_default(settings, BETWEEN_BROKERS, "PLAIN");
-            // Without a user of their own, brokers log in as the first client. With ACLs, that user would
-            // need the rights of a broker.
+            // If no inter-broker user is set, brokers authenticate as the first client user. This is not done
+            // with an authorizer, because that user would then need the permissions of a broker.
             let may_borrow = filled(settings, "authorizer.class.name").is_none();
             let own = self.broker().or(if may_borrow { clients.first().cloned() } else { None });
             ("KAFKA_INTER_BROKER_PASSWORD", own, clients.to_vec())
@@ -222,7 +228,8 @@ impl Bitnami {
         self.user("KAFKA_CONTROLLER", "controller_user")
     }
 
-    /// Adds the key store and the trust store that are mounted, unless keys name other stores.
+    /// Configures the key store and the trust store that are mounted into the container, unless other stores
+    /// are set explicitly.
     fn add_stores(&self, settings: &mut Settings) -> Result<(), ConfigErrors> {
         let format = self.get("KAFKA_TLS_TYPE").unwrap_or("JKS").to_uppercase();
         let stores: &[(&str, &str)] = match format.as_str() {
@@ -237,7 +244,7 @@ impl Bitnami {
             _ => {
                 return Err(refuse(
                     "KAFKA_TLS_TYPE",
-                    format!("{format} is no type of a store"),
+                    format!("{format} is not a supported key store type"),
                     "write JKS or PEM",
                 ));
             }
@@ -279,7 +286,8 @@ impl Bitnami {
     }
 }
 
-/// True if a file or a plain variable names the key store. Bitnami's defaults for TLS do not apply then.
+/// True if the key store is set by something other than a `KAFKA_CFG_*` variable, such as a file or a plain
+/// `KAFKA_*` variable. In that case Bitnami's TLS defaults do not apply.
 fn has_foreign_key_store(settings: &Settings) -> bool {
     let is_bitnamis = |origin: &Origin| matches!(origin, Origin::Variable(name) if name.starts_with(CFG));
     let is_store = |key: &str| key.ends_with("ssl.keystore.location") || key.ends_with("ssl.keystore.key");
@@ -292,7 +300,7 @@ fn set_default(settings: &mut Settings, key: &str, text: &str) {
     }
 }
 
-/// Returns the security protocol of each listener that this node serves or dials, by name.
+/// Returns the security protocol of each listener that this node listens on or connects to, by listener name.
 fn protocols(settings: &Settings) -> BTreeMap<String, String> {
     let served = endpoints(settings, "listeners").into_iter().map(|endpoint| endpoint.name);
     let names = served.chain(entries(settings, "controller.listener.names").map(str::to_uppercase));
@@ -315,7 +323,8 @@ fn is_between_brokers(settings: &Settings, listener: &str) -> bool {
     name.unwrap_or("PLAINTEXT").eq_ignore_ascii_case(listener)
 }
 
-/// Returns the value of `sasl.jaas.config`. `own` logs in at other nodes. Only PLAIN has its `users` here.
+/// Builds a value for `sasl.jaas.config`. `own` is the user as which this node authenticates to other nodes.
+/// `users` are only included for PLAIN.
 fn module(mechanism: SaslMechanism, own: Option<&User>, users: &[User]) -> String {
     let quoted =
         |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));

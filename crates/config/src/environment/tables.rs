@@ -1,10 +1,11 @@
-//! The variables of four images: Apache's, Confluent's, Bitnami's and wurstmeister's (ADR 0072).
+//! Environment variables of the Apache, Confluent, Bitnami and wurstmeister images that need special
+//! treatment (ADR 0072).
 //!
-//! Each other `KAFKA_*` variable sets the key of its name.
+//! Every other `KAFKA_*` variable sets the key that corresponds to its name.
 
 /// Variables that set no key.
 pub(super) const NOT_KEYS: &[&str] = &[
-    // Options for Java and for the log. `jvm.rs` and the server read some of them.
+    // JVM and logging options. `jvm.rs` and the server read some of them.
     "KAFKA_GC_LOG_OPTS",
     "KAFKA_HEAP_OPTS",
     "KAFKA_JMX_HOSTNAME",
@@ -37,11 +38,12 @@ pub(super) const NOT_KEYS: &[&str] = &[
     "KAFKA_VERSION",
 ];
 
-/// Parts of the names that Kubernetes gives to the addresses of services, such as `KAFKA_SERVICE_PORT_TLS`.
-/// The name of a listener may have them, too.
+/// Substrings of the variables that Kubernetes injects for the addresses of services, such as
+/// `KAFKA_SERVICE_PORT_TLS`. A listener name may contain them too.
 pub(super) const OF_SERVICES: &[&str] = &["_SERVICE_HOST", "_SERVICE_PORT", "_TCP"];
 
-/// Variables whose key has another name. They override the variable with the key's own name.
+/// Variables whose name does not correspond to the key that they set. They override the variable that does
+/// correspond to it.
 pub(super) const RENAMED: &[(&str, &str)] = &[
     ("KAFKA_LOGS_DIRS", "log.dirs"),
     ("KAFKA_PORT_NUMBER", "port"),
@@ -49,12 +51,13 @@ pub(super) const RENAMED: &[(&str, &str)] = &[
     ("KAFKA_TLS_CLIENT_AUTH", "ssl.client.auth"),
 ];
 
-/// Authorizers of Kafka with ZooKeeper. Kafka's standard authorizer has the same rules.
+/// Authorizer classes of ZooKeeper-based Kafka. They are mapped to Kafka's standard authorizer, which has the
+/// same rules.
 pub(super) const OLD_AUTHORIZERS: &[&str] =
     &["kafka.security.auth.SimpleAclAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
 
-/// Bitnami's variables for logins and TLS, each with its older names. `NAME_FILE` names a file with the
-/// value.
+/// Bitnami's variables for SASL users and TLS, each followed by its older aliases. For each of them,
+/// `NAME_FILE` can name a file that contains the value.
 pub(super) const BITNAMI: &[&[&str]] = &[
     &["KAFKA_CERTIFICATE_PASSWORD"],
     &["KAFKA_CLIENT_PASSWORDS", "KAFKA_CLIENT_PASSWORD", "KAFKA_BROKER_PASSWORD"],
@@ -71,7 +74,7 @@ pub(super) const BITNAMI: &[&[&str]] = &[
 pub(super) const CERTIFICATES: &[&str] =
     &["/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs", "/opt/bitnami/kafka/conf/certs"];
 
-/// Variables that stop the start, each with its remedy.
+/// Unsupported variables that make startup fail, each with advice for the operator.
 pub(super) const REFUSED: &[(&str, &str)] = &[
     (
         "KAFKA_ADVERTISED_PROTOCOL_NAME",
@@ -83,8 +86,8 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ("KAFKA_SKIP_KRAFT_STORAGE_INIT", "remove it: only new log directories are formatted"),
 ];
 
-/// Words in keys for security, identity or storage. A variable for an unknown key with such a word stops the
-/// start.
+/// Words that mark a key as relevant to security, identity or storage. If a variable sets an unknown key with
+/// such a word, startup fails instead of only warning.
 pub(super) const GUARDED: &[&str] = &[
     // Security.
     "acl",
@@ -125,8 +128,8 @@ pub(super) const GUARDED: &[&str] = &[
     "volume",
 ];
 
-/// First words of keys for clients and other programs. Kafka's broker ignores them, too, so they only cause a
-/// warning.
+/// Prefixes of keys that belong to clients and other programs. Kafka's broker ignores them too, so they only
+/// cause a warning.
 pub(super) const OF_OTHERS: &[&str] = &[
     "clusters",
     "config.providers",
@@ -136,7 +139,7 @@ pub(super) const OF_OTHERS: &[&str] = &[
     "log4j",
     "producer",
     "rest",
-    // The plug-in for tiered storage has its own checks.
+    // The settings of the tiered storage plug-in are validated separately.
     "rsm.config",
     "sasl.mechanism",
     "schema",

@@ -1,4 +1,4 @@
-//! Tests of the variables of the four images.
+//! Tests of the environment variables of the Apache, Confluent, Bitnami and wurstmeister images.
 
 use std::path::Path;
 
@@ -57,7 +57,7 @@ fn read(path: &Path) -> Result<String, String> {
     }
 }
 
-/// Loads variables `NAME=VALUE`, which white space separates.
+/// Loads a configuration from whitespace-separated `NAME=VALUE` variables.
 fn start(variables: &str) -> Result<Loaded, String> {
     let pairs = variables.split_whitespace().filter_map(|variable| variable.split_once('='));
     let environment: Vec<_> = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
@@ -73,7 +73,7 @@ fn value(variables: &str, key: &str) -> String {
     start(variables).unwrap().settings.text(key).unwrap_or("unset").to_owned()
 }
 
-/// Returns `NAME:PASSWORD` for each user of PLAIN on a listener.
+/// Returns `NAME:PASSWORD` for each SASL/PLAIN user of a listener.
 fn users(loaded: &Loaded, listener: &str) -> Vec<String> {
     let users = &loaded.broker.sasl.listeners[listener].mechanism("PLAIN").unwrap().users;
     users.iter().map(|(name, password)| format!("{name}:{}", password.0)).collect()
@@ -128,7 +128,7 @@ fn keeps_users_of_a_login_file_when_a_password_is_set() {
     let loaded = load(&Inputs { environment: &environment, logins, ..Inputs::default() }).unwrap();
     assert_eq!(users(&loaded, "SASL_PLAINTEXT"), ["admin:1"]);
     assert!(loaded.settings.first_users().is_empty());
-    let warning = "KAFKA_CLIENT_PASSWORDS has no effect: the login file has the users".to_owned();
+    let warning = "KAFKA_CLIENT_PASSWORDS has no effect: the JAAS file has the users".to_owned();
     assert!(loaded.warnings.contains(&warning), "{:?}", loaded.warnings);
 }
 
@@ -151,7 +151,7 @@ fn has_no_default_password() {
 
 #[test]
 fn reports_passwords_that_protect_nothing() {
-    assert!(refusal("KAFKA_CLIENT_PASSWORDS=1").contains("no listener asks for a login"));
+    assert!(refusal("KAFKA_CLIENT_PASSWORDS=1").contains("no listener requires authentication"));
     let warnings = start(&bitnami("PLAINTEXT", "KAFKA_CLIENT_PASSWORDS=1")).unwrap().warnings;
     assert!(warnings[0].contains("protects nothing"), "{warnings:?}");
     assert!(refusal(&bitnami("PLAINTEXT", "KAFKA_CLIENT_PASSWORDS=1,2")).contains("2 passwords for 1 users"));

@@ -1,5 +1,8 @@
-//! Configurations for Kafka with ZooKeeper. A single broker becomes a cluster of one node. Several brokers
-//! would become several clusters, so they are refused.
+//! Handles configurations that were written for ZooKeeper-based Kafka.
+//!
+//! Ottla does not use ZooKeeper, so such a broker starts as a single-node cluster. That is right for a lone
+//! broker, but the brokers of a larger cluster would each form a separate cluster. Startup therefore fails if
+//! the configuration suggests that there are other brokers.
 
 use super::{CFG, endpoints, error, filled};
 use crate::{error::ConfigErrors, listeners::Endpoint, origin::Origin, provider::Flat, settings::Settings};
@@ -12,16 +15,19 @@ const REPLICAS: &[&str] = &[
     "transaction.state.log.replication.factor",
 ];
 
-/// The first id that ZooKeeper gives to a broker without an id. Single brokers often keep it.
+/// The first id that ZooKeeper-based Kafka generates for a broker without an id. Single brokers often keep
+/// it.
 const FIRST_GENERATED_ID: i64 = 1001;
 
-/// The controller's port in the remedy. Brokers often use 9093 for clients.
+/// The controller port that the error message suggests. It is not 9093, because brokers often use that for
+/// clients.
 const CONTROLLER_PORT: u16 = 9190;
 
-/// Adapts the keys of a broker with ZooKeeper that starts without a file. `given` has all keys that were set.
+/// Adapts the settings of a ZooKeeper-based broker that starts without a configuration file. `given` holds
+/// all settings that were set explicitly.
 ///
 /// # Errors
-/// If the broker seems to be one of several. The remedy has the variables of a quorum.
+/// If the broker seems to be one of several. The message lists the variables that set up a KRaft quorum.
 pub(crate) fn adapt(given: &Settings, variables: &mut Flat) -> Result<(), ConfigErrors> {
     if filled(given, "process.roles").is_some() {
         return Ok(());
@@ -60,7 +66,8 @@ fn is_default(given: &Settings, key: &str) -> bool {
     given.get(key).is_some_and(|setting| setting.origin == Origin::ZeroConfig)
 }
 
-/// Returns the listeners that Kafka 2 made of `host.name`, `port` and their advertised forms.
+/// Returns the listeners that Kafka 2 derived from `host.name`, `port`, `advertised.host.name` and
+/// `advertised.port`.
 fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
     let text = |key| filled(given, key);
     let mut found = Vec::new();
@@ -75,7 +82,8 @@ fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
         let port = text("advertised.port").unwrap_or(port);
         found.push(("advertised.listeners", format!("PLAINTEXT://{host}:{port}")));
     }
-    // Such a broker advertises the name of its machine by default, and not localhost.
+    // Such a broker advertises its host name by default. Setting `listeners` keeps Ottla from advertising
+    // localhost instead.
     if text("listeners").is_none() && (is_advertised || text("zookeeper.connect").is_some()) {
         found.push(("listeners", format!("PLAINTEXT://{host}:{port}")));
     }
@@ -95,8 +103,8 @@ fn own_host(given: &Settings) -> Option<String> {
     advertised.into_iter().map(|endpoint| endpoint.host).find(is_name)
 }
 
-/// Returns the reason to believe that there are other brokers. One refused broker is enough to show the
-/// fault.
+/// Returns the evidence that this broker is one of several, if there is any. It need not be found for every
+/// broker, because one broker that refuses to start is enough to alert the operator.
 fn sign_of_cluster(given: &Settings) -> Option<String> {
     for key in REPLICAS {
         if let Some(count) = filled(given, key).and_then(|text| text.parse::<i64>().ok()).filter(|n| *n > 1) {
@@ -107,13 +115,15 @@ fn sign_of_cluster(given: &Settings) -> Option<String> {
     let number = host.strip_prefix(host.trim_end_matches(|c: char| c.is_ascii_digit())).unwrap_or_default();
     match (broker_id(given), number.parse::<u8>()) {
         (Some(id), _) if id > 1 && id != FIRST_GENERATED_ID => Some(format!("its id is {id}")),
-        // Brokers 0 and 1 have no other sign, and neither have brokers without ids.
+        // In a cluster of brokers 0 and 1, or of brokers without ids, a numbered host name is the only
+        // evidence.
         (Some(0), Ok(0)) | (None, Ok(2..10)) => Some(format!("its host name {host} has a number")),
         _ => None,
     }
 }
 
-/// Returns the variables that make this broker a voter. `connect` is the variable that names ZooKeeper.
+/// Returns advice that lists the variables which make this broker a KRaft voter. `connect` is the variable
+/// that sets `zookeeper.connect`.
 fn remedy(given: &Settings, connect: &str) -> String {
     const MAP: &str = "listener.security.protocol.map";
     let prefix = if connect.starts_with(CFG) { CFG } else { "KAFKA_" };

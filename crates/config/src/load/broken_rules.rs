@@ -1,4 +1,4 @@
-//! Turns broken rules into errors that say where each key was set, without revealing secrets.
+//! Turns violated validation rules into errors that say where each key was set, without revealing secrets.
 
 use crate::{
     error::{ConfigError, ConfigErrors},
@@ -11,10 +11,10 @@ use crate::{
 };
 
 impl ConfigErrors {
-    /// Adds to each broken rule the place where its key was set.
+    /// Converts violated rules to errors, adding the origin and the value of each rule's key.
     pub fn of_rules(rules: Vec<Rule>, settings: &Settings) -> Self {
         let place = |key: &str| match settings.get(key) {
-            // The query of a store's URL may be a signature.
+            // The query string of the remote storage URL may contain a signature, which is a credential.
             Some(setting) if is_password(key) || key == remote::URL && setting.text.contains('?') => {
                 format!("{}: {key}=\"[hidden]\"", setting.origin)
             }

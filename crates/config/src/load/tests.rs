@@ -70,7 +70,8 @@ fn derives_addresses_from_set_values_when_no_file_exists() {
     }
 }
 
-/// Compose files for Kafka map the clients' listeners, but not the controller's.
+/// The protocol map in a Compose file for Kafka covers the client listeners, but not the controller listener
+/// that Ottla adds.
 #[test]
 fn maps_controller_listener_when_map_lacks_it() {
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
@@ -85,7 +86,7 @@ fn maps_controller_listener_when_map_lacks_it() {
         ["PLAINTEXT://0.0.0.0:29092", "PLAINTEXT_HOST://0.0.0.0:29192", "CONTROLLER://127.0.0.1:0"]
     );
     assert_eq!(loaded.broker.listeners.protocol("CONTROLLER"), Some(SecurityProtocol::Plaintext));
-    // The default map lacks it, too, if clients use SSL.
+    // The default map also lacks the controller listener if clients use SSL.
     let secure = [("KAFKA_LISTENERS", "SSL://:9092"), ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SSL")];
     let protocols = bare(&secure, &[]).unwrap().broker.listeners.listeners;
     let protocols: Vec<_> = protocols.iter().map(|listener| listener.protocol).collect();
@@ -137,15 +138,15 @@ const COMPOSE: [(&str, &str, &str); 7] = [
     ("KAFKA_LOG_DIRS", "log.dirs", "/tmp/kraft-combined-logs"),
 ];
 
-/// Kafka's image writes one property for each variable. Ottla may add its own defaults only for a cluster of
-/// one node.
+/// Kafka's image writes one property for each variable. Ottla may add defaults of its own only for a
+/// single-node cluster.
 #[test]
 fn sets_keys_of_compose_files_as_kafkas_image() {
     const THREE: &str = "1@a:9093,2@b:9093,3@c:9093";
     const SHARE: [&str; 2] =
         ["share.coordinator.state.topic.min.isr", "share.coordinator.state.topic.replication.factor"];
     let none: &[&str] = &[];
-    // Node id, roles, voters, listeners, advertised listeners, and the keys with a default of Ottla.
+    // Node id, roles, voters, listeners, advertised listeners, and the keys for which Ottla adds a default.
     let nodes = [
         (
             ["1", "broker,controller", "1@broker:29093"],
@@ -575,7 +576,7 @@ fn keeps_addresses_of_open_listeners() {
     assert_eq!((ports(&running), running.broken.len()), (vec![9092, 8], 0));
     assert_eq!(ports(&fixed.start_with(&Overrides::new(), &dynamic)), [7, 8]);
     assert!(Arc::ptr_eq(&running, &running.reconfigure(&Overrides::new(), &dynamic)));
-    // The map of the file has no protocol for the new listener.
+    // The static protocol map has no entry for the new listener.
     let broken =
         Overrides::from([("listeners".into(), more.into()), ("message.max.bytes".into(), "5".into())]);
     let config = fixed.start_with(&Overrides::new(), &broken);

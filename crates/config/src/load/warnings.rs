@@ -26,11 +26,12 @@ pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
     of_keys.chain(config.sasl.warnings()).chain(config.memory.warnings(&config.layers)).collect()
 }
 
-/// Finds a prefix that matches no listener. Kafka ignores such a key silently, even `ssl.client.auth`.
+/// Warns about a listener prefix that matches no listener. Kafka silently ignores such a setting, even if it
+/// is `ssl.client.auth`.
 fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
     let rest = name.strip_prefix("listener.name.")?.to_lowercase();
     let open = config.listeners.listeners.iter().map(|listener| &listener.endpoint.name);
-    // A broker connects to controllers with the settings of their listener.
+    // Controller listeners count even on a broker, because it uses their settings to connect to controllers.
     let of_kafka = open.chain(&config.listeners.controllers).map(String::as_str);
     let console = config.console.has_tls.then_some(ConsoleConfig::LISTENER);
     let registry = config.schema_registry.has_tls.then_some(SchemaRegistryConfig::LISTENER);

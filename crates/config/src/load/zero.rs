@@ -8,8 +8,8 @@ use crate::{
     table::find,
 };
 
-/// Adds the defaults of a cluster of one node. Values from the environment and arguments take precedence. The
-/// default addresses depend on these values.
+/// Adds the defaults for a single-node cluster to the first source. Environment variables and arguments take
+/// precedence, and the default addresses depend on what they set.
 pub(super) fn config(sources: &mut [Flat]) {
     let (defaults, set) = sources.split_first_mut().expect("four sources");
     let text =
@@ -31,7 +31,7 @@ pub(super) fn config(sources: &mut [Flat]) {
     if combined && !controllers.iter().any(|key| text(key).is_some_and(|list| list.contains(','))) {
         one_replica(defaults);
     }
-    // Blank values are refused later. Defaults derived from them would only add confusing errors.
+    // Blank values are refused later, and defaults derived from them would only add confusing errors.
     let filled = |key: &str| text(key).filter(|text| !text.trim().is_empty());
     let listeners = filled("listeners");
     let advertised = filled("advertised.listeners");
@@ -64,8 +64,8 @@ const MAP: &str = "listener.security.protocol.map";
 /// Adds the default listeners: port 9092 for clients, advertised as localhost, and the controller on
 /// loopback.
 ///
-/// If the clients' listeners are set, the kernel chooses the controller's port. So two processes can run on
-/// one machine.
+/// If the client listeners are set explicitly, the controller gets an ephemeral port, so that two nodes can
+/// run on one machine.
 fn listen(defaults: &mut Flat, set: &mut [Flat], listeners: &Option<String>, advertised: &Option<String>) {
     let is_set = |key: &str| set.iter().any(|source| source.settings.contains_key(key));
     let names_controller = is_set("controller.listener.names");
@@ -89,8 +89,8 @@ fn listen(defaults: &mut Flat, set: &mut [Flat], listeners: &Option<String>, adv
     }
 }
 
-/// Adds the controller's listener to the protocol map. Operators did not name this listener, so their map
-/// lacks it.
+/// Adds the default controller listener to the protocol map. The operator did not configure this listener, so
+/// their map has no entry for it.
 fn map_controller(defaults: &mut Flat, set: &mut [Flat]) {
     let Some(map) = set.iter().rev().find_map(|source| source.settings.get(MAP)) else {
         // The default map lacks the controller's listener if the operator's listeners use SSL or SASL.

@@ -1,10 +1,10 @@
-//! The names of Kafka's loggers, and the modules that they stand for.
+//! Maps the names of Kafka's loggers to Ottla's modules.
 
-/// Packages with all of Kafka's classes. Every class in them has a logger.
+/// The root packages of Kafka's classes. Any name in them is accepted as a logger.
 pub(super) const PACKAGES: [&str; 2] = ["kafka", "org.apache.kafka"];
 
-/// Modules that write log lines, and Kafka's loggers for the same work. A module with its own line differs
-/// from the rest of its crate.
+/// Modules that log, each with Kafka's loggers for the same work. The entry of a submodule takes precedence
+/// over that of its crate.
 pub(super) const MODULES: &[(&str, &[&str])] = &[
     (
         "ottla_server",
@@ -51,15 +51,16 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
     ("ottla_storage", &["kafka.log", "org.apache.kafka.storage"]),
     ("ottla_tiered_manager", &["org.apache.kafka.server.log.remote"]),
     ("ottla_tls", &["org.apache.kafka.common.security.ssl"]),
-    // The decisions of controllers. Kafka has no such logger.
+    // The audit log of the controller's decisions. Kafka has no such logger.
     ("ottla.audit", &[]),
-    // These modules have the names of Kafka's loggers.
+    // Ottla logs directly under these names of Kafka's loggers.
     ("kafka.authorizer.logger", &[]),
     ("kafka.request.logger", &[]),
     ("org.apache.kafka.common.utils.LoggingSignalHandler", &[]),
 ];
 
-/// Further classes that operators often name. Kafka's tool sets only the loggers that a broker lists.
+/// Further classes whose level operators often change. They must be listed, because Kafka's tool only sets
+/// loggers that the broker reports.
 pub(super) const CLASSES: &[&str] = &[
     "kafka.cluster.Partition",
     "kafka.coordinator.transaction.TransactionCoordinator",

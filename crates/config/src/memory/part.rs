@@ -1,11 +1,11 @@
-//! The parts of the memory budget, and the rule for the size of each.
+//! The memory pools into which the budget is divided, and how each is sized.
 
 use super::MIB;
 
-/// Number of shares into which the budget is divided. So a share is 1 MiB of a budget of 128 MiB.
+/// Number of equal shares into which the budget is divided. With a budget of 128 MiB, a share is 1 MiB.
 pub(super) const SHARES: usize = 128;
 
-/// A use of memory that grows with the load or with the state of a node.
+/// A memory pool: one use of memory that grows with the load or the state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryPart {
     /// Requests that are being read or served.
@@ -18,22 +18,23 @@ pub enum MemoryPart {
     Connections,
     /// Buffers for decompressing batches.
     Decompression,
-    /// The newest records of all log dirs.
+    /// The newest records of all log directories.
     TailCache,
     /// Page cache for records that were verified or read ahead, and are not sent yet.
     ReadAhead,
-    /// Responses of leaders to this broker's followers.
+    /// Fetch responses that this broker receives as a follower.
     Followers,
     /// Fetch sessions.
     FetchSessions,
     /// Share sessions.
     ShareSessions,
-    /// Share groups: records that wait for a retry or for their key, and their unpacked batches.
+    /// Share groups: records that wait for a retry or for an earlier record with the same key, and their
+    /// unpacked batches.
     Queues,
     /// The key maps of compaction.
     Compaction,
-    /// Producer ids, groups with their offsets, and transactional ids. This part also gets the memory that
-    /// the other parts leave.
+    /// Producer ids, groups with their offsets, and transactional ids. This pool also gets the memory that
+    /// the other pools leave over.
     ClientState,
     /// Memtables and block caches of RocksDB.
     RocksDb,
@@ -47,16 +48,16 @@ pub enum MemoryPart {
     Schemas,
 }
 
-/// The rule for the size of a part. Floor and cap are in bytes.
+/// How a pool is sized: its shares of the budget, and a floor and a cap in bytes.
 pub(super) struct Size {
     pub(super) shares: usize,
     pub(super) floor: usize,
-    /// `None` if the part grows with any budget.
+    /// `None` if the pool keeps growing with the budget.
     pub(super) cap: Option<usize>,
 }
 
 impl MemoryPart {
-    /// All parts, in the order of their declaration.
+    /// All pools, in declaration order.
     pub const ALL: [Self; 18] = [
         Self::Requests,
         Self::Responses,
@@ -78,7 +79,7 @@ impl MemoryPart {
         Self::Schemas,
     ];
 
-    /// Returns the name of the part in the log and in metrics.
+    /// Returns the name of the pool in log messages and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -102,7 +103,7 @@ impl MemoryPart {
         }
     }
 
-    /// Returns the key with which an operator can set the size.
+    /// Returns the setting with which an operator can choose the pool's size, if there is one.
     pub(super) fn key(self) -> Option<&'static str> {
         match self {
             Self::Requests => Some("queued.max.request.bytes"),
@@ -114,7 +115,7 @@ impl MemoryPart {
         }
     }
 
-    /// Returns the rule for a node with this number of log dirs.
+    /// Returns the sizing rule for a node with this number of log directories.
     pub(super) fn size(self, dirs: usize) -> Size {
         let (shares, floor_mib, cap_mib) = match self {
             Self::Requests => (16, 8, Some(256)),

@@ -1,12 +1,17 @@
-//! One limit for the producer ids, groups and transactional ids of a node (docs/adr/0054).
+//! Limits the memory for state that clients create: producer ids, groups and transactional ids
+//! (docs/adr/0054).
 //!
-//! | Use of the limit | Effect on a large holding |
+//! Any client can create such state, and it stays for days, so without a limit one application could exhaust
+//! the memory of a node. All three kinds share one limit, against which each partition accounts its state in
+//! a [`Holding`].
+//!
+//! | Total usage | Effect on a large holding |
 //! |---|---|
-//! | above three quarters | idle producers expire early |
-//! | above seven eighths | idle transactional ids expire early, and the log warns |
+//! | above three quarters of the limit | idle producers expire early |
+//! | above seven eighths of the limit | idle transactional ids expire early, and the broker logs a warning |
 //! | above the limit | new state is refused |
 //!
-//! Small holdings are left alone, because they are not the cause of a shortage.
+//! Small holdings are not affected, because they are not the cause of a shortage.
 
 use core::net::SocketAddr;
 use std::{
@@ -19,14 +24,14 @@ use std::{
 
 use ottla_types::{Millis, WarningLimit};
 
-/// The limit divided by this number is always open to each kind of state, in equal shares for its holdings.
+/// Each kind of state may always use the limit divided by this number, split equally among its holdings.
 const SMALL: usize = 4;
 /// Time in milliseconds between two equal warnings about a client.
 const WARNING_MS: i64 = 60_000;
-/// Maximum length in bytes of a name in a warning. The rest is cut off.
+/// Maximum length in bytes of a name in a warning. Longer names are truncated.
 const MAX_NAME: usize = 255;
 
-/// The cause of new state.
+/// Who is creating new state, for use in warnings.
 #[derive(Clone, Copy, Debug)]
 pub enum Creator<'a> {
     /// A client's request.
@@ -40,7 +45,7 @@ pub enum Creator<'a> {
     },
     /// A share group, whose coordinator may be another broker.
     ShareGroup(&'a str),
-    /// A mirror, which copies the groups of another cluster.
+    /// A mirror, which replicates the groups of another cluster.
     Mirror(&'a str),
 }
 
@@ -60,12 +65,12 @@ fn short(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_NAME)]
 }
 
-/// Decision about new state.
+/// The decision whether new state may be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Growth {
     /// False if the client must get a retriable error.
     pub is_admitted: bool,
-    /// A line that the caller must log.
+    /// A warning that the caller must log.
     pub warning: Option<String>,
 }
 
@@ -80,7 +85,7 @@ pub enum StateKind {
     Transactions,
 }
 
-/// The memory for the state of clients on a node.
+/// Tracks the memory that client state uses on a node.
 #[derive(Debug)]
 pub struct StateMemory {
     limit: usize,
@@ -91,7 +96,7 @@ pub struct StateMemory {
 }
 
 impl StateMemory {
-    /// Returns unused memory of `limit` bytes.
+    /// Creates a tracker with a limit of `limit` bytes and no usage.
     pub fn new(limit: usize) -> Arc<Self> {
         let warnings = WarningLimit::default();
         Arc::new(Self { limit, used: AtomicUsize::new(0), holders: Default::default(), warnings })
@@ -107,8 +112,8 @@ impl StateMemory {
         self.used.load(Relaxed)
     }
 
-    /// True if idle state of this kind may expire early. Producers go first, because their expiry harms only
-    /// a client that retries for too long.
+    /// True if usage is high enough that idle state of this kind may expire early. Producers have the lowest
+    /// threshold, because their expiry only harms a client that retries for too long.
     pub fn is_short_for(&self, kind: StateKind) -> bool {
         let eighths = if kind == StateKind::Producers { 6 } else { 7 };
         self.used() > self.limit / 8 * eighths
@@ -121,9 +126,9 @@ impl StateMemory {
 
     fn warning(&self, kind: StateKind, creator: &Creator<'_>, is_admitted: bool) -> String {
         let (state, remedy) = match kind {
-            StateKind::Producers => ("producer ids", "Let the client reuse its producers"),
+            StateKind::Producers => ("producer ids", "Make the client reuse its producers"),
             StateKind::Groups => ("groups", "Delete unused groups, lower offsets.retention.minutes"),
-            StateKind::Transactions => ("transactional ids", "Let the client reuse its transactional ids"),
+            StateKind::Transactions => ("transactional ids", "Make the client reuse its transactional ids"),
         };
         let verdict = if is_admitted { "will soon be refused" } else { "are refused" };
         format!(
@@ -135,7 +140,7 @@ impl StateMemory {
     }
 }
 
-/// The bytes that one partition holds of a [`StateMemory`]. Dropping this value frees them.
+/// One partition's reservation in a [`StateMemory`]. Dropping it releases the reserved bytes.
 #[derive(Debug)]
 pub struct Holding {
     memory: Arc<StateMemory>,
@@ -149,7 +154,7 @@ impl Holding {
         self.bytes
     }
 
-    /// Sets the bytes of this holding. Touches no shared counter if they stay the same.
+    /// Sets the size of this holding. The shared counters are only touched if the size changes.
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes == before {
@@ -172,8 +177,8 @@ impl Holding {
         self.memory.limit / SMALL / self.holders().load(Relaxed).max(1)
     }
 
-    /// True if a shortage of memory affects this holding. That begins below its share, so that idle state
-    /// expires before new state is refused.
+    /// True if this holding is large enough to be affected by a memory shortage. The threshold is below its
+    /// guaranteed share, so that idle state expires before new state is refused.
     pub fn is_large(&self) -> bool {
         self.bytes > self.share() / 2
     }
@@ -188,8 +193,8 @@ impl Holding {
         self.memory.used() + bytes <= self.memory.limit || self.bytes + bytes <= self.share()
     }
 
-    /// Decides whether `creator` may add `bytes` of state. The caller then adds them to this holding. `now`
-    /// is monotonic.
+    /// Decides whether `creator` may add `bytes` of state. If so, the caller must add them to this holding.
+    /// `now` comes from the monotonic clock.
     pub fn admit(&self, creator: &Creator<'_>, bytes: usize, now: Millis) -> Growth {
         let is_admitted = self.has_room_for(bytes);
         let is_near = self.memory.used() > self.memory.limit / 8 * 7 && self.is_large();

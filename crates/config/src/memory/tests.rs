@@ -1,4 +1,4 @@
-//! Tests of the parts of the budget, and of the keys that follow it.
+//! Tests of the memory pools, and of the settings that are derived from the budget.
 
 use super::*;
 use crate::{
@@ -75,7 +75,7 @@ fn prefers_the_key_and_warns_when_it_exceeds_the_limit() {
 fn obeys_set_parts_and_warns_when_they_do_not_fit() {
     let loaded = in_container(128, &["log.cleaner.dedupe.buffer.size=134217728"]);
     assert_eq!(loaded.broker.cleaner.dedupe_buffer_size, 128 << 20);
-    assert!(loaded.warnings[0].starts_with("With log.cleaner.dedupe.buffer.size, the parts"));
+    assert!(loaded.warnings[0].starts_with("With log.cleaner.dedupe.buffer.size, the memory pools"));
     let cluster = Overrides::from([("log.cleaner.dedupe.buffer.size".into(), "1000".into())]);
     let changed = in_container(128, &[]).broker.start_with(&cluster, &Overrides::new());
     assert_eq!(changed.memory.of(MemoryPart::Compaction), 1000);

@@ -1,8 +1,9 @@
-//! Placeholders in dynamic values of brokers (KIP-421).
+//! Placeholders in dynamic broker configs (KIP-421).
 //!
-//! Clients choose these values, so a placeholder must not show them a file or the environment
-//! (CVE-2026-112375). Therefore only passwords and keys may have placeholders. The [`crate::Layers`] keep the
-//! text as it was written, and only the settings of TLS and SASL ask for the secret behind it.
+//! Clients choose these values, so a placeholder must not let them read a file or an environment variable
+//! (CVE-2026-112375). Placeholders are therefore only allowed in passwords and keys. The [`crate::Layers`]
+//! keep the text as it was written, and the resolved secret is only handed to the code that reads the TLS and
+//! SASL settings.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +15,20 @@ use crate::{
     table,
 };
 
-/// Maximum number of placeholders in the dynamic values of a broker. Further ones get no value.
+/// Maximum number of placeholders in the dynamic configs of a broker. Further ones are not resolved.
 const MAX_PLACEHOLDERS: usize = 256;
 
-/// The secrets behind the placeholders of dynamic values.
+/// The resolved placeholders of dynamic configs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Secrets {
-    /// The secret, or the reason why there is none, by the text with the placeholders.
+    /// Maps each text with placeholders to its secret, or to the reason why it could not be resolved.
     by_text: BTreeMap<String, Result<Secret, String>>,
-    /// One line for each text without a secret.
+    /// One message for each text that could not be resolved.
     pub(crate) problems: Vec<String>,
 }
 
 impl Secrets {
-    /// Asks the providers that the process was started with.
+    /// Resolves the placeholders with the providers that the process was started with.
     pub(crate) fn read(providers: &Providers, cluster: &Overrides, broker: &Overrides) -> Self {
         let mut secrets = Self::default();
         let mut total = 0;
@@ -52,8 +53,8 @@ impl Secrets {
         secrets
     }
 
-    /// Returns the secret behind a text, or the reason why there is none. A text without placeholders is its
-    /// own secret.
+    /// Returns the secret that a text resolves to, or the reason why it could not be resolved. A text without
+    /// placeholders is returned unchanged.
     pub(crate) fn reveal<'a>(&'a self, text: &'a str) -> Result<&'a str, &'a str> {
         match self.by_text.get(text) {
             Some(Ok(secret)) => Ok(&secret.0),
@@ -63,14 +64,15 @@ impl Secrets {
     }
 }
 
-/// True for the options of a login module that may have placeholders. Log lines may show the others.
+/// True for the login module options that may contain placeholders. The other options may appear in logs.
 pub(crate) fn is_password_option(option: &str) -> bool {
     option == "password" || option.starts_with("user_")
 }
 
-/// Refuses new values with placeholders that would stay plain text. Asks no provider.
+/// Refuses new values with placeholders that would never be resolved. This check does not call any provider.
 ///
-/// A broker resource changes from `before` to `wanted`. `other` has the values of the other broker resource.
+/// The configs of one broker resource (this broker's, or the cluster-wide defaults) change from `before` to
+/// `wanted`, and `other` holds those of the other resource.
 pub(crate) fn check(
     providers: &Providers,
     before: &Overrides,
@@ -82,7 +84,8 @@ pub(crate) fn check(
         let lists = [wanted, other].into_iter().filter_map(|values| values.get(PROVIDERS));
         lists.flat_map(|list| list.split(',')).any(|name| name.trim() == provider)
     };
-    // Unknown keys have no effect. They may belong to plugins of Kafka's brokers in the same cluster.
+    // Unknown keys are not checked, because they have no effect here and may belong to plug-ins of Kafka
+    // brokers in the same cluster.
     let known = wanted.iter().filter(|(name, _)| table::find_broker(name).is_some());
     for (name, value) in known.filter(|(name, value)| before.get(*name) != Some(*value)) {
         if count(value, |provider| !is_declared(provider) && is_dynamic(provider)) > 0 {
@@ -117,7 +120,7 @@ fn secret_parts(name: &str, value: &str) -> Vec<String> {
     }
 }
 
-/// Counts the placeholders of some providers.
+/// Counts the placeholders whose provider name satisfies `is_provider`.
 fn count(text: &str, is_provider: impl Fn(&str) -> bool) -> usize {
     let all = std::iter::successors(placeholder(text), |(_, _, behind)| placeholder(behind));
     all.filter_map(|(_, inside, _)| inside.split_once(':')).filter(|(name, _)| is_provider(name)).count()

@@ -1,5 +1,5 @@
-//! Settings of Aiven's plug-in for tiered storage. Ottla uses its layout of objects, so a cluster keeps its
-//! `rsm.config.*` when it moves. Names in this file lack that prefix.
+//! Reads the settings of Aiven's tiered storage plug-in. Ottla uses the same object layout, so a cluster can
+//! keep its `rsm.config.*` settings when it migrates. The names in this file omit that prefix.
 
 use super::{
     PlugIn, PlugInKey,
@@ -53,7 +53,8 @@ const READ: &[&str] = &[
     AZURE_CONNECTION,
 ];
 
-/// Keys whose values become options unchanged, each with the name of its option.
+/// Settings whose values are passed unchanged to the `object_store` crate, each with the name of its option
+/// there.
 type Copied = &'static [(&'static str, &'static str)];
 const S3: Copied = &[
     ("storage.s3.region", "region"),
@@ -75,7 +76,7 @@ const AZURE: Copied = &[
 
 const OWN_PARTS: &str = "Ottla chooses the sizes of reads and uploads itself";
 
-/// Beginnings of the keys without an effect, each with the reason.
+/// Prefixes of the settings that have no effect, each with the reason.
 const IGNORED: &[(&str, &str)] = &[
     ("chunk.size", OWN_PARTS),
     ("storage.s3.multipart.upload.", OWN_PARTS),
@@ -88,7 +89,7 @@ const IGNORED: &[(&str, &str)] = &[
     ("encryption.key.", "the plug-in's encryption is off"),
     ("iceberg.", "the format of segments is kafka"),
     ("structure.provider.", "the format of segments is kafka"),
-    ("storage.overwrite.enabled", "each copy of a segment has a new name"),
+    ("storage.overwrite.enabled", "each upload of a segment has a new name"),
     ("storage.s3.api.call.", "ottla.remote.request.timeout.ms limits requests"),
     ("storage.s3.legacy.md5.", "Ottla does not use Amazon's library"),
     (
@@ -97,13 +98,13 @@ const IGNORED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Amazon's providers of credentials that look where Ottla looks, too.
+/// The AWS SDK's credentials providers whose sources Ottla also checks.
 const USUAL_PROVIDERS: &[&str] =
     &["Default", "EnvironmentVariable", "WebIdentityTokenFile", "Container", "InstanceProfile"];
 
 type Options = Vec<(String, String)>;
 
-/// Returns the use of a key. `None` if the key is unknown.
+/// Returns how Ottla treats a setting. `None` if it is unknown.
 pub(super) fn key(name: &str) -> Option<PlugInKey> {
     if READ.contains(&name) || [S3, GOOGLE, AZURE].into_iter().flatten().any(|(key, _)| *key == name) {
         return Some(PlugInKey::Read);
@@ -114,7 +115,7 @@ pub(super) fn key(name: &str) -> Option<PlugInKey> {
 /// Returns the store that the plug-in would use.
 ///
 /// # Errors
-/// The first key that is missing, invalid, or impossible to obey.
+/// The first setting that is missing, invalid or unsupported.
 pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
     refuse_restrictions(keys)?;
     let name = |key| keys.required(key).map(str::to_owned);
@@ -132,15 +133,15 @@ pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreCo
     };
     let prefix = keys.text(KEY_PREFIX).unwrap_or_default().to_owned();
     if !is_prefix(&prefix) {
-        let problem = "begins with a slash, or has an empty part, a control character, . or .. in it";
+        let problem = "begins with a slash, or has an empty path segment, a control character, . or ..";
         return Err(keys.rule(KEY_PREFIX, problem, "move the objects to a prefix such as kafka/"));
     }
     Ok(StoreConfig { place, prefix, options, request_timeout_ms })
 }
 
-/// Refuses the keys that Ottla can neither obey nor ignore.
+/// Refuses the settings that Ottla can neither honor nor safely ignore.
 fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), Rule> {
-    let start_over = "turn tiering off for all topics while Kafka runs, then remove this key";
+    let start_over = "turn tiering off for all topics while still on Kafka, then remove this setting";
     if keys.flag(ENCRYPTION)? == Some(true) {
         return Err(keys.rule(ENCRYPTION, "is true, but Ottla lacks the plug-in's encryption", start_over));
     }
@@ -150,8 +151,8 @@ fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), Rule> {
     if keys.flag(MASK)? == Some(true) {
         return Err(keys.rule(
             MASK,
-            "is true, but Ottla's log has whole names of objects",
-            "remove this key",
+            "is true, but Ottla logs object names without masking the prefix",
+            "remove this setting",
         ));
     }
     let names = keys.settings.iter().filter_map(|(name, _)| name.strip_prefix(keys.prefix));
@@ -193,7 +194,7 @@ fn s3(keys: PlugIn<'_>) -> Result<Options, Rule> {
     let mut options = copy(keys, S3);
     let is_virtual = keys.flag(S3_PATH_STYLE)? == Some(false);
     if let Some(endpoint) = keys.text(S3_ENDPOINT) {
-        // With virtual hosts, `object_store` expects the bucket in the endpoint.
+        // With virtual-hosted-style requests, `object_store` expects the bucket name in the endpoint.
         let start = if is_virtual { format!("://{}.", keys.required(S3_BUCKET)?) } else { "://".to_owned() };
         options.push(option("endpoint", &endpoint.trim_end_matches('/').replacen("://", &start, 1)));
     }

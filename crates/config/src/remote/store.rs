@@ -1,4 +1,5 @@
-//! The object store of tiered storage. Its URL names it, or the settings of Aiven's plug-in do.
+//! Determines the object store for tiered storage, from `ottla.remote.storage.url` or from the settings of
+//! Aiven's plug-in.
 
 use super::{
     METADATA_CLASS, OPTIONS, PlugIn, STORE_CLASS, SWITCH, URL, aiven, default_text, filled,
@@ -18,7 +19,8 @@ const FORMS: &str =
 pub(super) fn read(from: &mut Reader<'_>) -> Option<StoreConfig> {
     let layers = from.layers;
     let timeout_ms = layers.number("ottla.remote.request.timeout.ms");
-    // Every node checks the URL. DescribeConfigs would show a password in it.
+    // The URL is validated even if tiered storage is disabled, because DescribeConfigs would reveal a
+    // password in it.
     let named = filled(&layers.fixed, URL).map(|url| parse_url(url, timeout_ms));
     let named = named.transpose().map_err(|rule| from.rules.push(rule)).ok()?;
     if !layers.flag(SWITCH) {
@@ -27,7 +29,7 @@ pub(super) fn read(from: &mut Reader<'_>) -> Option<StoreConfig> {
     of_tiering_broker(from, choose(&layers.fixed, named, timeout_ms).map(Some))
 }
 
-/// Combines the store that the URL has `named` with the plug-ins and the options.
+/// Combines the store from the URL (`named`) with the plug-in settings and the additional options.
 fn choose(settings: &Settings, named: Option<StoreConfig>, timeout_ms: i64) -> Result<StoreConfig, Rule> {
     if let Some(class) = filled(settings, METADATA_CLASS).filter(|set| *set != default_text(METADATA_CLASS)) {
         let remedy =
@@ -39,8 +41,8 @@ fn choose(settings: &Settings, named: Option<StoreConfig>, timeout_ms: i64) -> R
         Some(aiven::CLASS) => Some(aiven::store(PlugIn::of_store(settings), timeout_ms)?),
         Some(class) => {
             let remedy = format!(
-                "Ottla reads only the objects of {}. Turn tiering off for all topics while Kafka runs, \
-                 then replace this key by {URL}",
+                "Ottla reads only the objects of {}. Turn tiering off for all topics while still on Kafka, \
+                 then replace this setting with {URL}",
                 aiven::CLASS
             );
             return Err(foreign_class(STORE_CLASS, class, remedy));
@@ -58,7 +60,7 @@ fn choose(settings: &Settings, named: Option<StoreConfig>, timeout_ms: i64) -> R
         }
     };
     store.options.extend(parse_options(filled(settings, OPTIONS).unwrap_or_default())?);
-    // Errors of requests repeat the endpoint.
+    // The endpoint must not contain credentials, because the errors of failed requests quote it.
     let is_endpoint = |name: &str| name.contains("endpoint") || name.ends_with("base_url");
     if store.options.iter().any(|(name, value)| is_endpoint(name) && value.contains(['@', '?'])) {
         let problem = "The endpoint of the store has a user, a password or a query";
@@ -67,7 +69,7 @@ fn choose(settings: &Settings, named: Option<StoreConfig>, timeout_ms: i64) -> R
     Ok(store)
 }
 
-/// Parses the URL of a store. Its characters are taken as they are: `%20` is no space.
+/// Parses the URL of an object store. It is not percent-decoded, so `%20` does not become a space.
 fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
     let refuse = |problem: &str| Rule::new(URL, problem, FORMS);
     if url.contains('?') || url.contains('@') && !url.starts_with("file:///") {
@@ -92,10 +94,10 @@ fn parse_url(url: &str, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
     };
     if scheme != "file" && !is_bucket_name(name) {
         let remedy = format!("{FORMS}. The address of a server is the option endpoint in {OPTIONS}");
-        return Err(Rule::new(URL, "The URL has no valid name of a bucket", remedy));
+        return Err(Rule::new(URL, "The URL has no valid bucket name", remedy));
     }
     if !is_prefix(&prefix) {
-        return Err(refuse("The URL's prefix has an empty part, a control character, . or .. in it"));
+        return Err(refuse("The URL's prefix has an empty path segment, a control character, . or .."));
     }
     Ok(StoreConfig { place, prefix, options: Vec::new(), request_timeout_ms })
 }
@@ -104,7 +106,8 @@ fn is_bucket_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
-/// Parses `name=value,name=value`. An error has only the number of the entry, which may be a secret.
+/// Parses `name=value,name=value`. An error gives only the position of the entry, because its text may be a
+/// secret.
 fn parse_options(text: &str) -> Result<Vec<(String, String)>, Rule> {
     let is_name = |name: &str| {
         !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))

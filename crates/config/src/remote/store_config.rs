@@ -29,7 +29,7 @@ pub enum StorePlace {
 pub struct StoreConfig {
     /// The bucket.
     pub place: StorePlace,
-    /// Beginning of the names of this cluster's objects. It may be empty, and need not end with a slash.
+    /// Prefix of the names of this cluster's objects. It may be empty, and need not end with a slash.
     pub prefix: String,
     /// Names and values of settings of the `object_store` crate. Later ones win. `Debug` hides the values.
     pub options: Vec<(String, String)>,
@@ -65,7 +65,7 @@ impl fmt::Debug for StoreConfig {
 
 /// True if the `object_store` crate can address names that begin with `prefix`.
 pub(super) fn is_prefix(prefix: &str) -> bool {
-    // The text after the last slash is only the beginning of a part.
+    // The text after the last slash is skipped, because it is only the beginning of a path segment.
     let mut parts = prefix.rsplit('/').skip(1);
     !prefix.contains(char::is_control) && parts.all(|part| !matches!(part, "" | "." | ".."))
 }

@@ -8,7 +8,7 @@ const AIVEN: &str = "remote.log.storage.system.enable=true \
     rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.";
 const BUCKET: &str = "ottla.remote.storage.url=s3://b/p";
 
-/// Loads `key=value key=value` as variables of the environment.
+/// Loads `key=value key=value` as environment variables.
 fn start(text: &str) -> Result<Loaded, String> {
     let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
     let environment: Vec<_> = pairs.map(|(key, value)| (variable_of(key), value.to_owned())).collect();
@@ -94,8 +94,8 @@ fn refuses_start_without_showing_a_secret() {
         (format!("{SWITCH}=true"), "has no store"),
         (format!("{URL}=s3://a:hunter2/x@b/p {SWITCH}=false"), "must not have a user"),
         (format!("{URL}=az://c/p?sig=hunter2"), "must not have a user"),
-        (format!("{URL}=s3://host:9000/b"), "no valid name of a bucket"),
-        (format!("{URL}=s3://b/../p"), "has an empty part"),
+        (format!("{URL}=s3://host:9000/b"), "no valid bucket name"),
+        (format!("{URL}=s3://b/../p"), "has an empty path segment"),
         (format!("{URL}=file://data"), "no absolute path"),
         (format!("{URL}=https://b"), "unknown scheme"),
         (format!("{BUCKET} {OPTIONS}=region=r,hunter2"), "Entry 2 is not name=value"),

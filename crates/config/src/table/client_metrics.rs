@@ -9,7 +9,7 @@ keys! { CLIENT_METRICS: ClientMetrics;
     done "interval.ms": Int = "300000", Any, Medium, Dynamic;
         "Interval at which matching clients push their metrics."
     done "match": List = "", Any, Medium, Dynamic;
-        "Conditions for the clients that the subscription applies to."
+        "Conditions that select the clients to which the subscription applies."
     done "metrics": List = "", Any, Medium, Dynamic;
         "Prefixes of the metrics that are pushed."
 }

@@ -17,37 +17,37 @@ keys! { LOG: Broker;
     done "cordoned.log.dirs": List = "", Any, Medium, PerBroker;
         "Log directories that get no new replicas (KIP-1066)."
     done "log.cleaner.backoff.ms": Long = "15000", AtLeast(0), Medium, ClusterWide;
-        "Pause of the compactor when it has no work."
+        "Pause of the log cleaner when it has no work."
     done "log.cleaner.dedupe.buffer.size": Long = "134217728", Any, Medium, ClusterWide;
-        "Memory that all compactor threads share for their key maps, which grow with their keys. A small ottla.memory.bytes lowers the default."
+        "Memory that all log cleaner threads share for their key maps, which grow with the number of keys. A small ottla.memory.bytes lowers the default."
     done "log.cleaner.delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide;
-        "Time that delete markers stay in a compacted topic."
+        "Time that tombstones stay in a compacted topic."
     done "log.cleaner.enable": Boolean = "true", Any, Medium, ReadOnly;
-        "Runs the compactor."
+        "Enables the log cleaner, which compacts topics."
     done "log.cleaner.io.buffer.load.factor": Double = "0.9", Any, Medium, ClusterWide;
-        "Maximum load factor of the compactor's key map."
+        "Maximum load factor of the log cleaner's key map."
     done "log.cleaner.io.buffer.size": Int = "524288", AtLeast(0), Medium, ClusterWide;
-        "Memory of the compactor's read and write buffers."
+        "Memory of the log cleaner's read and write buffers."
     done "log.cleaner.io.max.bytes.per.second": Double = "1.7976931348623157E308", Any, Medium, ClusterWide;
-        "Bytes per second the compactor may read and write."
+        "Bytes per second the log cleaner may read and write."
     done "log.cleaner.max.compaction.lag.ms": Long = "9223372036854775807", AtLeast(1), Medium, ClusterWide;
         "Longest time a record stays uncompacted."
     done "log.cleaner.min.cleanable.ratio": Double = "0.5", Between(0, 1), Medium, ClusterWide;
-        "Share of uncompacted bytes that starts a compaction."
+        "Fraction of uncompacted bytes in a log that triggers a compaction."
     done "log.cleaner.min.compaction.lag.ms": Long = "0", AtLeast(0), Medium, ClusterWide;
         "Shortest time a record stays uncompacted."
     done "log.cleaner.threads": Int = "1", AtLeast(0), Medium, ClusterWide;
-        "Threads of the compactor."
+        "Number of log cleaner threads."
     done "log.cleanup.policy": List = "delete", ListOf(&["compact", "delete"]), Medium, ClusterWide;
         "Cleanup of old records: delete, compact, both, or none if empty."
     done "log.dir": List = "/tmp/kafka-logs", Any, High, ReadOnly;
-        "Data directory when log.dirs is not set."
+        "Log directory to use if log.dirs is not set."
     done "log.dir.failure.timeout.ms": Long = "30000", AtLeast(1), Low, ReadOnly;
-        "Time after which the process ends if it cannot report a failed log directory to the controller."
+        "Time after which the process exits if it cannot report a failed log directory to the controller."
     done "log.dirs": List = null, Any, High, ReadOnly;
-        "Data directories, separated by commas."
+        "Log directories, separated by commas."
     done "log.flush.interval.messages": Long = "9223372036854775807", AtLeast(1), High, ClusterWide;
-        "Appended records after which a partition is synced to disk."
+        "Number of appended records after which a partition is synced to disk."
     done "log.flush.interval.ms": Long = null, Any, High, ClusterWide;
         "Longest time that records stay unsynced; by default, log.flush.scheduler.interval.ms."
     done "log.flush.offset.checkpoint.interval.ms": Int = "60000", AtLeast(0), High, ReadOnly;
@@ -61,11 +61,11 @@ keys! { LOG: Broker;
     done "log.index.size.max.bytes": Int = "10485760", AtLeast(4), Medium, ClusterWide;
         "Index size at which a segment is sealed."
     done "log.initial.task.delay.ms": Long = "30000", AtLeast(0), Low, ReadOnly, internal;
-        "Time from the start to the first check for segments that retention deletes."
+        "Time from startup to the first check for segments that retention deletes."
     done "log.local.retention.bytes": Long = "-2", AtLeast(-2), Medium, ClusterWide;
-        "Tiered: bytes kept on the broker's disk, -2 for the same as log.retention.bytes. Only copied segments are deleted."
+        "Tiered: bytes kept on the broker's disk, -2 for the same as log.retention.bytes. Only uploaded segments are deleted."
     done "log.local.retention.ms": Long = "-2", AtLeast(-2), Medium, ClusterWide;
-        "Tiered: time that records stay on the broker's disk, -2 for the same as log.retention.ms. Only copied segments are deleted."
+        "Tiered: time that records stay on the broker's disk, -2 for the same as log.retention.ms. Only uploaded segments are deleted."
     done "log.message.timestamp.after.max.ms": Long = "3600000", AtLeast(0), Medium, ClusterWide;
         "Maximum milliseconds by which a producer's timestamp may be in the future."
     done "log.message.timestamp.before.max.ms": Long = "9223372036854775807", AtLeast(0), Medium, ClusterWide;
@@ -75,21 +75,21 @@ keys! { LOG: Broker;
     done "log.preallocate": Boolean = "false", Any, Medium, ClusterWide;
         "Reserves a segment's space when it is created."
     done "log.remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide;
-        "Tiered: a sealed segment is copied when this many bytes follow it, or earlier by log.remote.copy.lag.ms. -1 takes the local retention."
+        "Tiered: a sealed segment is uploaded when this many bytes follow it, or when it reaches log.remote.copy.lag.ms, whichever comes first. -1 uses the local retention."
     done "log.remote.copy.lag.ms": Long = "0", AtLeast(-1), Medium, ClusterWide;
-        "Tiered: a sealed segment is copied at this age, or earlier by log.remote.copy.lag.bytes. -1 takes the local retention."
+        "Tiered: a sealed segment is uploaded at this age, or when it reaches log.remote.copy.lag.bytes, whichever comes first. -1 uses the local retention."
     done "log.retention.bytes": Long = "-1", Any, High, ClusterWide;
         "Bytes a partition keeps, -1 for no limit."
     done "log.retention.check.interval.ms": Long = "300000", AtLeast(1), Medium, ReadOnly;
-        "Interval between checks for segments that retention deletes. The first check is 30 seconds after the start."
+        "Interval between checks for segments that retention deletes. The first check is 30 seconds after startup."
     done "log.retention.hours": Int = "168", Any, High, ReadOnly;
-        "Hours that records are kept; log.retention.minutes and log.retention.ms come first."
+        "Hours that records are kept; log.retention.minutes and log.retention.ms take precedence."
     done "log.retention.minutes": Int = null, Any, High, ReadOnly;
-        "Minutes that records are kept; log.retention.ms comes first."
+        "Minutes that records are kept; log.retention.ms takes precedence."
     done "log.retention.ms": Long = null, Any, High, ClusterWide;
-        "Milliseconds that records are kept, -1 for ever."
+        "Milliseconds that records are kept, -1 for no limit."
     done "log.roll.hours": Int = "168", AtLeast(1), High, ReadOnly;
-        "Hours after which a segment is sealed; log.roll.ms comes first."
+        "Hours after which a segment is sealed; log.roll.ms takes precedence."
     done "log.roll.jitter.hours": Int = "0", AtLeast(0), High, ReadOnly;
         "Maximum random hours by which a segment is sealed earlier; log.roll.jitter.ms takes precedence."
     done "log.roll.jitter.ms": Long = null, Any, High, ClusterWide;
@@ -105,5 +105,5 @@ keys! { LOG: Broker;
     done "message.max.bytes": Int = "1048588", AtLeast(0), High, ClusterWide;
         "Maximum size of a record batch."
     done "num.recovery.threads.per.data.dir": Int = "2", AtLeast(1), High, ClusterWide;
-        "Threads per data directory that open and recover logs. With the default, the broker takes up to 64 for many logs."
+        "Threads per log directory that open and recover logs. If left at the default, the broker uses up to 64 when there are many logs."
 }

@@ -19,7 +19,7 @@ keys! { NETWORK: Broker;
     done "connections.max.reauth.ms": Long = "0", Any, Medium, ReadOnly;
         "Lifetime of a SASL session. After it, the client must authenticate again (KIP-368)."
     done "early.start.listeners": List = null, Any, High, ReadOnly;
-        "Listeners that may accept connections before the authorizer has the ACLs. Listeners of controllers always do. Listeners of brokers never need it."
+        "Listeners that may accept connections before the authorizer has the ACLs. Controller listeners always may, and broker listeners never need to."
     done "fetch.max.bytes": Int = "57671680", AtLeast(1024), Medium, ReadOnly;
         "Maximum bytes of a Fetch response, even if the client allows more."
     needless "fetch.purgatory.purge.interval.requests": Int = "1000", Any, Medium, ReadOnly;
@@ -27,27 +27,27 @@ keys! { NETWORK: Broker;
     done "inter.broker.listener.name": String = null, Any, Medium, ReadOnly;
         "Name of the listener for connections between brokers."
     needless "kafka.metrics.polling.interval.secs": Int = "10", AtLeast(1), Low, ReadOnly;
-        "Interval between calls of Kafka's own metrics reporters. Ottla shows its metrics over HTTP instead."
+        "Interval between calls of Kafka's own metrics reporters. Ottla exposes its metrics over HTTP instead."
     needless "kafka.metrics.reporters": List = "", Any, Low, ReadOnly;
-        "Java classes that report Kafka's own metrics. Ottla shows its metrics over HTTP instead."
+        "Java classes that report Kafka's own metrics. Ottla exposes its metrics over HTTP instead."
     done "listener.security.protocol.map": String = "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Any, Low, PerBroker;
         "Security protocol of each listener, NAME:PROTOCOL."
     done "listeners": List = "PLAINTEXT://:9092", Any, High, PerBroker;
         "Addresses that the process listens on, NAME://host:port."
     done "max.connection.creation.rate": Int = "2147483647", AtLeast(0), Medium, ClusterWide;
-        "Maximum number of new connections per second; with a listener's prefix, of that listener."
+        "Maximum number of new connections per second. With a listener prefix, the limit applies to that listener."
     done "max.connections": Int = "2147483647", AtLeast(0), Medium, ClusterWide;
-        "Maximum number of connections; with a listener's prefix, of that listener."
+        "Maximum number of connections. With a listener prefix, the limit applies to that listener."
     done "max.connections.per.ip": Int = "2147483647", AtLeast(0), Medium, ClusterWide;
         "Maximum number of connections from one address."
     done "max.connections.per.ip.overrides": String = "", Any, Medium, ClusterWide;
-        "Maximum number of connections from single addresses, host:count."
+        "Overrides of max.connections.per.ip for individual addresses, as host:count."
     done "max.incremental.fetch.session.cache.slots": Int = "1000", AtLeast(0), Medium, ReadOnly;
         "Maximum number of fetch sessions (KIP-227)."
     done "max.request.partition.size.limit": Int = "2000", AtLeast(1), Medium, ReadOnly;
         "Maximum number of partitions in a DescribeTopicPartitions response."
     needless "metric.reporters": List = "org.apache.kafka.common.metrics.JmxReporter", Any, Low, ClusterWide;
-        "Java classes that report metrics. Ottla shows its metrics over HTTP instead."
+        "Java classes that report metrics. Ottla exposes its metrics over HTTP instead."
     done "metrics.num.samples": Int = "2", AtLeast(1), Low, ReadOnly;
         "Samples kept for the metric of the average throttle time."
     needless "metrics.recording.level": String = "INFO", Any, Low, ReadOnly;
@@ -59,7 +59,7 @@ keys! { NETWORK: Broker;
     needless "num.network.threads": Int = "3", AtLeast(1), High, ClusterWide;
         "Kafka's threads that read and write connections. Ottla has one thread per processor for all connections."
     done "queued.max.request.bytes": Long = "-1", Any, Medium, ReadOnly;
-        "Maximum memory for unanswered requests of all connections, -1 for an eighth of ottla.memory.bytes, at most 256 MiB. About a quarter is reserved for finishing half-read requests. One very large request, and 16 KiB per connection, may exceed the limit. TLS handshakes get another eighth."
+        "Maximum memory for the pending requests of all connections. -1 means an eighth of ottla.memory.bytes, up to 256 MiB. About a quarter is reserved for finishing partially read requests. One very large request, and 16 KiB per connection, may exceed the limit. TLS handshakes get another eighth."
     needless "queued.max.requests": Int = "500", AtLeast(1), High, ReadOnly;
         "Requests that may wait before reading stops. Ottla limits their bytes instead: queued.max.request.bytes."
     done "quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
@@ -71,9 +71,9 @@ keys! { NETWORK: Broker;
     done "security.inter.broker.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), Medium, ReadOnly;
         "Security protocol of connections between brokers, if inter.broker.listener.name is not set."
     done "socket.connection.setup.timeout.max.ms": Long = "30000", Any, Medium, ReadOnly;
-        "The time to set up a connection doubles after each failure, up to this value."
+        "The connection setup timeout doubles after each failure, up to this value."
     done "socket.connection.setup.timeout.ms": Long = "10000", Any, Medium, ReadOnly;
-        "Time limit to set up a connection for requests to other nodes, except fetches and raft. If the key is not set, Ottla uses 2 seconds. The handshake of TCP alone gets 4 seconds at most."
+        "Time limit to set up a connection for requests to other nodes, except fetches and Raft requests. If it is not set, Ottla uses 2 seconds. The TCP handshake itself is limited to 4 seconds."
     done "socket.listen.backlog.size": Int = "50", AtLeast(1), Medium, ReadOnly;
         "Maximum number of connections waiting to be accepted, per listener. The default of 50 means the kernel's maximum (net.core.somaxconn)."
     done "socket.receive.buffer.bytes": Int = "102400", Any, High, ReadOnly;

@@ -7,19 +7,20 @@ use super::keys;
 
 keys! { NEW_GROUPS: Broker;
     done "group.share.assignment.interval.ms": Int = "1000", AtLeast(0), Medium, ClusterWide;
-        "Minimum time between two assignments of a share group. Unless it is set, new members do not wait for it."
+        "Minimum time between two assignments of a share group. Unless this is set explicitly, new members \
+         are assigned without this delay."
     done "group.share.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
         "Computes share group assignments outside the coordinator's threads."
     done "group.share.assignors": List = "simple", Any, Medium, ReadOnly;
-        "Assignor of share groups: only simple, by name or class."
+        "Assignor for share groups. Only simple is supported, given by name or by class."
     done "group.share.delivery.count.limit": Int = "5", Between(2, 10), Medium, ReadOnly;
         "Maximum number of deliveries of a record in a share group."
     refused "group.share.dlq.manager.class.name": String = "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager", Any, Medium, ReadOnly, internal;
         "Java class that writes rejected records of share groups to dead letter queues."
     done "group.share.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of share groups (KIP-932)."
+        "Heartbeat interval that members of share groups are told to use (KIP-932)."
     done "group.share.initialize.retry.interval.ms": Int = "30000", AtLeast(1), Low, ReadOnly, internal;
-        "Wait before the state of a share partition is initialised again."
+        "Delay before the initialization of a share partition's state is retried."
     done "group.share.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
         "Largest assignment interval a share group may ask for."
     done "group.share.max.delivery.count.limit": Int = "10", Between(5, 25), Medium, ReadOnly;
@@ -31,7 +32,8 @@ keys! { NEW_GROUPS: Broker;
     done "group.share.max.record.lock.duration.ms": Int = "60000", Between(30_000, 3_600_000), Medium, ReadOnly;
         "Longest record lock a share group may ask for."
     done "group.share.max.release.backoff.ms": Int = "60000", AtLeast(1), Medium, ReadOnly, internal;
-        "Longest wait before a retry that a share group may ask for (KIP-1395). Kafka 4.4 lacks this key."
+        "Longest redelivery backoff that a share group may configure (KIP-1395). Kafka 4.4 does not have \
+         this setting."
     done "group.share.max.session.timeout.ms": Int = "60000", AtLeast(1), Medium, ReadOnly;
         "Longest session timeout a share group may ask for."
     done "group.share.max.share.sessions": Int = "2000", AtLeast(1), Medium, ReadOnly;
@@ -65,9 +67,9 @@ keys! { NEW_GROUPS: Broker;
     done "group.streams.assignor.offload.enable": Boolean = "true", Any, Medium, ClusterWide, internal;
         "Computes streams group assignments outside the coordinator's threads."
     done "group.streams.assignors": List = "sticky", Any, Medium, ReadOnly;
-        "Assignors for streams groups: only sticky, by name or class."
+        "Assignors for streams groups. Only sticky is supported, given by name or by class."
     done "group.streams.heartbeat.interval.ms": Int = "5000", AtLeast(1), Medium, ReadOnly;
-        "Heartbeat interval handed to members of streams groups (KIP-1071)."
+        "Heartbeat interval that members of streams groups are told to use (KIP-1071)."
     done "group.streams.initial.rebalance.delay.ms": Int = "3000", AtLeast(0), Medium, ReadOnly;
         "Time that the first rebalance of a streams group waits for more members."
     done "group.streams.max.assignment.interval.ms": Int = "15000", AtLeast(0), Medium, ReadOnly;
@@ -101,7 +103,8 @@ keys! { NEW_GROUPS: Broker;
     done "group.streams.task.offset.interval.ms": Int = "60000", AtLeast(1), Medium, ReadOnly, internal;
         "Interval at which members of a streams group report their task offsets."
     refused "group.streams.topology.description.plugin.class": Class = null, Any, Medium, ReadOnly;
-        "Keeps descriptions of topologies (KIP-1331). Only org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin is valid."
+        "Plugin that stores topology descriptions (KIP-1331). Only \
+         org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin is supported."
     needless "share.coordinator.append.linger.ms": Int = "-1", AtLeast(-1), Medium, ReadOnly;
         "Time that writes of share state wait to be batched, -1 to adapt to the load. Ottla does not wait, and syncs all pending writes together."
     needless "share.coordinator.cached.buffer.max.bytes": Int = "1048588", AtLeast(524_288), Medium, ClusterWide;
@@ -109,19 +112,19 @@ keys! { NEW_GROUPS: Broker;
     done "share.coordinator.cold.partition.snapshot.interval.ms": Int = "300000", AtLeast(1), Low, ReadOnly, internal;
         "Interval between snapshots of idle share partitions."
     needless "share.coordinator.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
-        "Batch size while share state is loaded. Ottla chooses the size of its reads."
+        "Batch size for loading share state. Ottla chooses its own read size."
     done "share.coordinator.snapshot.update.records.per.snapshot": Int = "500", Between(0, 500), Medium, ReadOnly;
-        "Updates of share state between two snapshots."
+        "Number of share state updates between two snapshots."
     done "share.coordinator.state.topic.compression.codec": Int = "0", Any, High, ReadOnly;
-        "Codec number of the batches of __share_group_state."
+        "Numeric id of the compression codec for __share_group_state."
     done "share.coordinator.state.topic.min.isr": Short = "2", AtLeast(1), High, ReadOnly;
         "Minimum number of in-sync replicas for writes to __share_group_state."
     done "share.coordinator.state.topic.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
-        "Partitions of __share_group_state."
+        "Number of partitions of __share_group_state."
     done "share.coordinator.state.topic.prune.interval.ms": Int = "300000", AtLeast(1), Low, ReadOnly, internal;
         "Interval at which obsolete share state is deleted from its topic."
     done "share.coordinator.state.topic.replication.factor": Short = "3", AtLeast(1), High, ReadOnly;
-        "Replicas of __share_group_state."
+        "Replication factor of __share_group_state."
     done "share.coordinator.state.topic.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
         "Segment size of __share_group_state."
     needless "share.coordinator.threads": Int = "1", AtLeast(1), Medium, ReadOnly;

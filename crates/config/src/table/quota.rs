@@ -13,5 +13,5 @@ keys! { QUOTA: Quota;
     done "producer_byte_rate": Long = "9223372036854775807", Any, Medium, Dynamic;
         "Maximum bytes per second that a user or client produces to a broker."
     done "request_percentage": Double = "2.147483647E9", Any, Medium, Dynamic;
-        "Maximum time of the broker's threads that a user or client uses, in percent of one thread."
+        "Maximum broker thread time that a user or client may use, as a percentage of one thread."
 }

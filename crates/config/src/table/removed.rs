@@ -1,7 +1,7 @@
-//! Keys of older Kafka versions. Many configuration files still have them, but they have no effect since
-//! Kafka 4.
+//! Settings of older Kafka versions, which have had no effect since Kafka 4 but are still found in many
+//! configuration files.
 
-/// Returns the reason why a key of older Kafka versions has no effect. `None` for all other names.
+/// Explains why a setting of an older Kafka version has no effect. Returns `None` for any other name.
 pub fn removed(name: &str) -> Option<&'static str> {
     if name.starts_with("zookeeper.") {
         return Some("Kafka 4 has no ZooKeeper");
@@ -13,8 +13,8 @@ pub fn removed(name: &str) -> Option<&'static str> {
         return Some("it belongs to Confluent's own broker");
     }
     Some(match name {
-        "inter.broker.protocol.version" => "the cluster's metadata.version took its place",
-        "log.message.format.version" | "message.format.version" => "batches have one format since Kafka 4",
+        "inter.broker.protocol.version" => "it was replaced by the cluster's metadata.version",
+        "log.message.format.version" | "message.format.version" => "Kafka 4 has only one batch format",
         "log.message.downconversion.enable" | "message.downconversion.enable" => {
             "records are no longer converted to older formats since Kafka 4"
         }
@@ -26,14 +26,14 @@ pub fn removed(name: &str) -> Option<&'static str> {
             "controlled shutdown needs no retries since Kafka 4"
         }
         "leader.imbalance.per.broker.percentage" => {
-            "leaders move back whenever they are not the preferred ones"
+            "leadership moves back to the preferred replica regardless of the imbalance"
         }
-        "broker.id.generation.enable" | "reserved.broker.max.id" => "every process names its node.id",
+        "broker.id.generation.enable" | "reserved.broker.max.id" => "every node must set its node.id",
         "offsets.commit.required.acks" => "offset commits always wait for all in-sync replicas",
         "host.name" | "port" => "use listeners",
         "advertised.host.name" | "advertised.port" => "use advertised.listeners",
         "group.coordinator.new.enable" => "use group.coordinator.rebalance.protocols",
-        "group.share.enable" => "share groups are a feature of the cluster, share.version",
+        "group.share.enable" => "share groups are enabled by the cluster feature share.version",
         _ => return None,
     })
 }

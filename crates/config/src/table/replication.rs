@@ -9,9 +9,11 @@ keys! { REPLICATION: Broker;
     refused "alter.config.policy.class.name": Class = null, Any, Low, ReadOnly;
         "Java class that approves configuration changes."
     needless "alter.log.dirs.replication.quota.window.num": Int = "11", AtLeast(1), Low, ReadOnly;
-        "Samples kept to throttle moves between data directories. Ottla pauses between copies, and needs no samples."
+        "Number of samples kept to throttle moves between log directories. Ottla throttles by pausing the \
+         copy, and needs no samples."
     needless "alter.log.dirs.replication.quota.window.size.seconds": Int = "1", AtLeast(1), Low, ReadOnly;
-        "Length of a sample that throttles moves between data directories. Ottla pauses between copies, and needs no samples."
+        "Length of each sample used to throttle moves between log directories. Ottla throttles by pausing \
+         the copy, and needs no samples."
     done "auto.create.topics.enable": Boolean = "true", Any, High, ReadOnly;
         "Creates a missing topic if a client's Metadata request allows that."
     done "auto.leader.rebalance.enable": Boolean = "true", Any, High, ReadOnly;
@@ -19,7 +21,7 @@ keys! { REPLICATION: Broker;
     refused "create.topic.policy.class.name": Class = null, Any, Low, ReadOnly;
         "Java class that approves new topics."
     done "default.replication.factor": Int = "1", Any, Medium, ReadOnly;
-        "Replicas of topics that are created automatically or with a replication factor of -1."
+        "Replication factor of topics that are created automatically or with a replication factor of -1."
     needless "delete.records.purgatory.purge.interval.requests": Int = "1", Any, Medium, ReadOnly;
         "Requests between two purges of Kafka's DeleteRecords purgatory. Ottla does not need it."
     done "delete.topic.enable": Boolean = "true", Any, High, ReadOnly;
@@ -29,24 +31,27 @@ keys! { REPLICATION: Broker;
     done "errors.deadletterqueue.topic.name.prefix": String = "dlq.", Any, Medium, ClusterWide;
         "Prefix of the topics that serve as dead letter queues of share groups."
     done "follower.fetch.last.tiered.offset.enable": Boolean = "false", Any, Medium, ClusterWide;
-        "Tiered: lets an empty follower start after the last copied offset instead of the leader's first local offset."
+        "Tiered: lets an empty follower start after the last uploaded offset instead of at the leader's \
+         local log start offset."
     done "leader.imbalance.check.interval.seconds": Long = "300", AtLeast(1), High, ReadOnly;
         "Interval between checks for partitions that the preferred replica does not lead."
     done "min.insync.replicas": Int = "1", AtLeast(1), High, ClusterWide;
         "Minimum number of in-sync replicas for writes with acks=all."
     done "num.partitions": Int = "1", AtLeast(1), Medium, ReadOnly;
-        "Partitions of topics that are created automatically or with -1 partitions."
+        "Number of partitions of topics that are created automatically or with -1 partitions."
     needless "num.replica.alter.log.dirs.threads": Int = null, Any, High, ReadOnly;
-        "Size of Kafka's pool of threads that move replicas between log directories. Ottla has no pool: one thread copies all moving replicas in turns."
+        "Size of Kafka's thread pool for moving replicas between log directories. Ottla has no such pool: \
+         one thread copies all moving replicas in turn."
     done "num.replica.fetchers": Int = "1", AtLeast(1), High, ClusterWide;
-        "Fetcher tasks per leader that this broker follows."
+        "Number of fetcher tasks for each broker that this broker replicates from."
     done "replica.fetch.backoff.ms": Int = "1000", AtLeast(0), Medium, ReadOnly;
-        "Wait of a follower after a failed fetch."
+        "Time that a follower waits after a failed fetch."
     done "replica.fetch.max.bytes": Int = "1048576", AtLeast(0), Medium, ReadOnly;
-        "Maximum bytes of one partition in a response to a follower. Unless this key is set, partitions with a backlog \
-         share the whole response."
+        "Maximum bytes per partition in a fetch response to a follower. Unless this is set explicitly, \
+         lagging partitions may exceed it and share the whole response."
     done "replica.fetch.min.bytes": Int = "1", Any, High, ReadOnly;
-        "Minimum bytes of a response to a follower. The leader waits until it has them."
+        "Minimum bytes in a fetch response to a follower. The leader waits until that much data is \
+         available."
     done "replica.fetch.response.max.bytes": Int = "10485760", AtLeast(0), Medium, ReadOnly;
         "Maximum bytes of a response to a follower. A small memory budget lowers the limit."
     done "replica.fetch.wait.max.ms": Int = "500", Any, High, ReadOnly;
@@ -54,8 +59,8 @@ keys! { REPLICATION: Broker;
     done "replica.high.watermark.checkpoint.interval.ms": Long = "5000", Any, High, ReadOnly;
         "Interval between checkpoints of the high watermarks."
     done "replica.lag.time.max.ms": Long = "30000", Any, High, ReadOnly;
-        "Time after which a follower leaves the in-sync set if it has not caught up. Unless this key is set, \
-         a follower that cannot reach its leader leaves after broker.session.timeout.ms."
+        "Time after which a follower that has not caught up is removed from the ISR. Unless this is set \
+         explicitly, a follower that cannot reach its leader is removed after broker.session.timeout.ms."
     done "replica.selector.class": String = null, OneOf(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Medium, ReadOnly;
         "Java class that chooses the replica for a consumer. By default, consumers read from the leader; with this class, from a replica in their rack (KIP-392)."
     done "replica.socket.receive.buffer.bytes": Int = "65536", Any, High, ReadOnly;

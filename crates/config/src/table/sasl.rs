@@ -1,4 +1,4 @@
-//! Authentication by SASL, authorization, delegation tokens.
+//! SASL authentication, authorization and delegation tokens.
 //!
 //! One entry per key: status, name, type, default, valid values, importance, when the value can change. The
 //! description follows.
@@ -15,7 +15,7 @@ keys! { SASL: Broker;
     done "delegation.token.max.lifetime.ms": Long = "604800000", AtLeast(1), Medium, ReadOnly;
         "Maximum lifetime of a delegation token."
     done "delegation.token.secret.key": Password = null, Any, Medium, ReadOnly;
-        "Secret that signs delegation tokens; without it there are none."
+        "Secret that signs delegation tokens. Without it, delegation tokens are disabled."
     refused "principal.builder.class": Class = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder", Any, Medium, PerBroker;
         "Java class that determines the user of a connection. Only the default is supported."
     refused "sasl.client.callback.handler.class": Class = null, Any, Medium, ReadOnly;
@@ -31,31 +31,35 @@ keys! { SASL: Broker;
     done "sasl.kerberos.principal.to.local.rules": List = "DEFAULT", Any, Medium, PerBroker;
         "Kerberos: rules that turn principals into user names."
     done "sasl.kerberos.service.name": String = null, Any, Medium, PerBroker;
-        "Kerberos: first part of the principals of other nodes."
+        "Kerberos: service name (the first component) in the principals of other nodes."
     needless "sasl.kerberos.ticket.renew.jitter": Double = "0.05", Any, Medium, PerBroker;
-        "Kafka's random share of a ticket's renewal time. Ottla needs none: the Kerberos library renews tickets from the keytab."
+        "Random jitter that Kafka adds to a ticket's renewal time. Ottla does not need it: the Kerberos \
+         library renews tickets from the keytab."
     needless "sasl.kerberos.ticket.renew.window.factor": Double = "0.8", Any, Medium, PerBroker;
-        "Kafka's share of a ticket's lifetime after which it is renewed. Ottla needs none: the Kerberos library renews tickets from the keytab."
+        "Fraction of a ticket's lifetime after which Kafka renews it. Ottla does not need it: the Kerberos \
+         library renews tickets from the keytab."
     done "sasl.login.callback.handler.class": Class = null, Any, Medium, ReadOnly;
-        "OAuth: source of the broker's own token. Without a class, the broker creates unsigned tokens, which are for tests."
+        "OAuth: class that obtains the broker's own token. Without one, the broker creates unsigned tokens, \
+         which are only suitable for tests."
     refused "sasl.login.class": Class = null, Any, Medium, ReadOnly;
-        "Java class that logs in."
+        "Java class that performs the JAAS login."
     done "sasl.login.connect.timeout.ms": Int = null, Any, Low, ReadOnly;
-        "OAuth: timeout of the connection to the token endpoint, with its TLS handshake. 10 seconds unless it is set above 0."
+        "OAuth: timeout for connecting to the token endpoint, including the TLS handshake. 10 seconds unless \
+         it is set above 0."
     done "sasl.login.read.timeout.ms": Int = null, Any, Low, ReadOnly;
         "OAuth: timeout of the token endpoint's response. 10 seconds unless it is set above 0."
     done "sasl.login.refresh.buffer.seconds": Short = "300", Any, Medium, PerBroker;
-        "OAuth: minimum time between the refresh of a login and its expiry."
+        "OAuth: minimum time between the refresh of the broker's token and its expiry."
     done "sasl.login.refresh.min.period.seconds": Short = "60", Any, Medium, PerBroker;
-        "OAuth: minimum time between two refreshes of a login."
+        "OAuth: minimum time between two refreshes of the broker's token."
     done "sasl.login.refresh.window.factor": Double = "0.8", Any, Medium, PerBroker;
-        "OAuth: share of a login's lifetime after which it is refreshed."
+        "OAuth: fraction of a token's lifetime after which the broker refreshes it."
     done "sasl.login.refresh.window.jitter": Double = "0.05", Any, Medium, PerBroker;
-        "OAuth: random share of the refresh time."
+        "OAuth: random jitter of the refresh time, as a fraction."
     done "sasl.login.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
-        "OAuth: longest wait after a failed request for a token."
+        "OAuth: maximum backoff after a failed token request."
     done "sasl.login.retry.backoff.ms": Long = "100", Any, Low, ReadOnly;
-        "OAuth: first wait after a failed request for a token. The wait doubles after each failure."
+        "OAuth: initial backoff after a failed token request. The backoff doubles after each failure."
     done "sasl.mechanism.controller.protocol": String = "GSSAPI", Any, High, ReadOnly;
         "SASL mechanism of connections to controllers."
     done "sasl.mechanism.inter.broker.protocol": String = "GSSAPI", Any, Medium, PerBroker;
@@ -79,7 +83,7 @@ keys! { SASL: Broker;
     refused "sasl.oauthbearer.assertion.claim.sub": String = null, Any, Medium, ReadOnly;
         "OAuth: subject claim of the client assertion."
     refused "sasl.oauthbearer.assertion.file": String = null, Any, Medium, ReadOnly;
-        "OAuth: file that holds a ready client assertion."
+        "OAuth: file that contains a pre-generated client assertion."
     refused "sasl.oauthbearer.assertion.private.key.file": String = null, Any, Medium, ReadOnly;
         "OAuth: private key that signs the client assertion."
     refused "sasl.oauthbearer.assertion.private.key.passphrase": Password = null, Any, Medium, ReadOnly;
@@ -99,17 +103,18 @@ keys! { SASL: Broker;
     done "sasl.oauthbearer.jwks.endpoint.refresh.ms": Long = "3600000", Any, Low, ReadOnly;
         "OAuth: interval at which the signing keys are fetched."
     done "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": Long = "10000", Any, Low, ReadOnly;
-        "OAuth: longest wait between attempts to fetch the signing keys."
+        "OAuth: maximum backoff between attempts to fetch the signing keys."
     done "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms": Long = "100", Any, Low, ReadOnly;
-        "OAuth: first wait between attempts to fetch the signing keys."
+        "OAuth: initial backoff between attempts to fetch the signing keys."
     done "sasl.oauthbearer.jwks.endpoint.url": String = null, Any, Medium, ReadOnly;
         "OAuth: https or file URL of the signing keys."
     done "sasl.oauthbearer.jwt.retriever.class": Class = "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever", Any, Medium, ReadOnly;
-        "OAuth: source of the broker's own token. Kafka's classes for files and client credentials are supported."
+        "OAuth: class that obtains the broker's own token. Kafka's classes for files and client credentials \
+         are supported."
     done "sasl.oauthbearer.jwt.validator.class": Class = "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", Any, Medium, ReadOnly;
-        "OAuth: check of tokens. Only Kafka's own classes are supported."
+        "OAuth: class that validates tokens. Only Kafka's own classes are supported."
     done "sasl.oauthbearer.scope": String = null, Any, Medium, ReadOnly;
-        "OAuth: scope asked for when the broker logs in."
+        "OAuth: scope that the broker requests for its own token."
     done "sasl.oauthbearer.scope.claim.name": String = "scope", Any, Low, ReadOnly;
         "OAuth: claim that holds the scope."
     done "sasl.oauthbearer.sub.claim.name": String = "sub", Any, Low, ReadOnly;
@@ -117,9 +122,10 @@ keys! { SASL: Broker;
     done "sasl.oauthbearer.token.endpoint.url": String = null, Any, Medium, ReadOnly;
         "OAuth: URL where the broker requests its own tokens."
     done "sasl.server.callback.handler.class": Class = null, Any, Medium, ReadOnly;
-        "OAuth: check of clients' tokens. Without a class, tokens must be unsigned, which is for tests."
+        "OAuth: class that validates clients' tokens. Without one, tokens must be unsigned, which is only \
+         suitable for tests."
     done "sasl.server.max.receive.size": Int = "524288", Any, Medium, ReadOnly;
-        "Largest frame before a client has authenticated."
+        "Maximum request size before a client has authenticated."
     refused "security.providers": String = null, Any, Low, ReadOnly;
         "Java classes that provide security algorithms."
 }

@@ -7,9 +7,9 @@ use super::keys;
 
 keys! { SSL: Broker;
     done "ssl.allow.dn.changes": Boolean = "false", Any, Low, ReadOnly;
-        "Lets a reloaded certificate have another distinguished name."
+        "Allows a reloaded certificate to have a different distinguished name."
     done "ssl.allow.san.changes": Boolean = "false", Any, Low, ReadOnly;
-        "Lets a reloaded certificate have other subject alternative names."
+        "Allows a reloaded certificate to have different subject alternative names."
     done "ssl.cipher.suites": List = "", Any, Medium, PerBroker;
         "TLS cipher suites that may be used."
     done "ssl.client.auth": String = "none", OneOf(&["required", "requested", "none"]), Medium, PerBroker;
@@ -19,7 +19,7 @@ keys! { SSL: Broker;
     done "ssl.endpoint.identification.algorithm": String = "https", Any, Low, PerBroker;
         "Checks host names of outbound TLS connections; empty turns it off."
     refused "ssl.engine.factory.class": Class = null, Any, Low, PerBroker;
-        "Java class that makes TLS engines."
+        "Java class that creates TLS engines."
     done "ssl.key.password": Password = null, Any, Medium, PerBroker;
         "Password of the private key."
     needless "ssl.keymanager.algorithm": String = "SunX509", Any, Medium, PerBroker;
@@ -29,7 +29,7 @@ keys! { SSL: Broker;
     done "ssl.keystore.key": Password = null, Any, Medium, PerBroker;
         "Private key as PEM text."
     done "ssl.keystore.location": String = null, Any, Medium, PerBroker;
-        "File of the broker's key and certificate."
+        "Key store file with the broker's private key and certificate."
     done "ssl.keystore.password": Password = null, Any, Medium, PerBroker;
         "Password of the key store file."
     done "ssl.keystore.type": String = "JKS", Any, Medium, PerBroker;
@@ -37,7 +37,7 @@ keys! { SSL: Broker;
     done "ssl.principal.mapping.rules": String = "DEFAULT", Any, Low, ReadOnly;
         "Rules that turn certificate names into user names."
     done "ssl.protocol": String = "TLSv1.3", Any, Medium, PerBroker;
-        "Name of the Java TLS context. ssl.enabled.protocols has the versions that may be used."
+        "Name of the Java TLS context. The allowed versions are set by ssl.enabled.protocols."
     needless "ssl.provider": String = null, Any, Medium, PerBroker;
         "Name of a Java security provider for TLS. Ottla has its own."
     needless "ssl.secure.random.implementation": String = null, Any, Low, PerBroker;
@@ -47,7 +47,7 @@ keys! { SSL: Broker;
     done "ssl.truststore.certificates": Password = null, Any, Medium, PerBroker;
         "Trusted certificates as PEM text."
     done "ssl.truststore.location": String = null, Any, Medium, PerBroker;
-        "File of the trusted certificates."
+        "Trust store file with the trusted certificates."
     done "ssl.truststore.password": Password = null, Any, Medium, PerBroker;
         "Password of the trust store file."
     done "ssl.truststore.type": String = "JKS", Any, Medium, PerBroker;

@@ -1,4 +1,4 @@
-//! Values that are set on a single topic.
+//! Topic-level settings.
 //!
 //! One entry per key: status, name, type, default, valid values, importance, when the value can change. The
 //! description follows.
@@ -17,15 +17,15 @@ keys! { TOPIC: Topic;
     done "compression.zstd.level" ("compression.zstd.level"): Int = "3", Between(-131_072, 22), Medium, Dynamic;
         "Level used when batches are compressed with zstd."
     done "confluent.key.schema.validation": Boolean = "false", Any, Medium, Dynamic, internal;
-        "Checks that each key names a schema that is registered under its subject."
+        "Checks that each record key refers to a schema that is registered under its subject."
     done "confluent.key.subject.name.strategy": String = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, Dynamic, internal;
-        "Rule for the subject that must have the schema of a key."
+        "Determines the subject under which the schema of a record key must be registered."
     done "confluent.schema.validation.context.name": String = "default", NonEmpty, Low, Dynamic, internal;
-        "Context of the schema registry in which the schemas of keys and values must be."
+        "Schema registry context in which the schemas of keys and values must be registered."
     done "confluent.value.schema.validation": Boolean = "false", Any, Medium, Dynamic, internal;
-        "Checks that each value names a schema that is registered under its subject."
+        "Checks that each record value refers to a schema that is registered under its subject."
     done "confluent.value.subject.name.strategy": String = "io.confluent.kafka.serializers.subject.TopicNameStrategy", OneOf(STRATEGIES), Medium, Dynamic, internal;
-        "Rule for the subject that must have the schema of a value."
+        "Determines the subject under which the schema of a record value must be registered."
     done "delete.retention.ms" ("log.cleaner.delete.retention.ms"): Long = "86400000", AtLeast(0), Medium, Dynamic;
         "Time that delete markers stay in a compacted topic."
     done "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, Dynamic;
@@ -41,13 +41,15 @@ keys! { TOPIC: Topic;
     done "index.interval.bytes" ("log.index.interval.bytes"): Int = "4096", AtLeast(0), Medium, Dynamic;
         "Bytes of log between two index entries."
     done "internal.segment.bytes": Int = null, Any, Medium, Dynamic, internal;
-        "Segment size without its lower limit, for tests."
+        "Overrides segment.bytes without its lower limit, for tests."
     done "leader.replication.throttled.replicas": List = "", ThrottledReplicas, Medium, Dynamic;
         "Replicas whose outgoing replication is throttled, partition:broker or *."
     done "local.retention.bytes" ("log.local.retention.bytes"): Long = "-2", AtLeast(-2), Medium, Dynamic;
-        "Tiered: bytes kept on the broker's disk, -2 for the same as retention.bytes. Only copied segments are deleted."
+        "Tiered: bytes kept on the broker's disk, -2 for the same as retention.bytes. Only uploaded segments \
+         are deleted."
     done "local.retention.ms" ("log.local.retention.ms"): Long = "-2", AtLeast(-2), Medium, Dynamic;
-        "Tiered: time that records stay on the broker's disk, -2 for the same as retention.ms. Only copied segments are deleted."
+        "Tiered: time that records stay on the broker's disk, -2 for the same as retention.ms. Only uploaded \
+         segments are deleted."
     done "max.compaction.lag.ms" ("log.cleaner.max.compaction.lag.ms"): Long = "9223372036854775807", AtLeast(1), Medium, Dynamic;
         "Longest time a record stays uncompacted."
     done "max.decompressed.message.bytes" ("max.decompressed.message.bytes"): Int = "2147483639", Between(1, 2_147_483_639), Medium, Dynamic;
@@ -61,33 +63,36 @@ keys! { TOPIC: Topic;
     done "message.timestamp.type" ("log.message.timestamp.type"): String = "CreateTime", OneOf(&["CreateTime", "LogAppendTime"]), Medium, Dynamic;
         "Timestamp of records: the producer's time (CreateTime) or the time of the append (LogAppendTime)."
     done "min.cleanable.dirty.ratio" ("log.cleaner.min.cleanable.ratio"): Double = "0.5", Between(0, 1), Medium, Dynamic;
-        "Share of uncompacted bytes that starts a compaction."
+        "Fraction of the log that must be uncompacted to trigger compaction."
     done "min.compaction.lag.ms" ("log.cleaner.min.compaction.lag.ms"): Long = "0", AtLeast(0), Medium, Dynamic;
         "Shortest time a record stays uncompacted."
     done "min.insync.replicas" ("min.insync.replicas"): Int = "1", AtLeast(1), Medium, Dynamic;
         "Minimum number of in-sync replicas for writes with acks=all."
     done "ottla.key.payload.validation": Boolean = "false", Any, Medium, Dynamic, internal;
-        "Checks that each key fits its schema. Includes the check of confluent.key.schema.validation."
+        "Checks that each record key conforms to its schema. Implies confluent.key.schema.validation."
     done "ottla.schema.validation.mode": String = "refuse", OneOf(&["refuse", "count"]), Medium, Dynamic, internal;
-        "Effect of a record that fails a check of its schema: its batch is refused, or the record is only counted."
+        "What happens when a record fails schema validation: refuse rejects its batch, and count accepts it \
+         and only counts the failure."
     done "ottla.value.payload.validation": Boolean = "false", Any, Medium, Dynamic, internal;
-        "Checks that each value fits its schema. Includes the check of confluent.value.schema.validation."
+        "Checks that each record value conforms to its schema. Implies confluent.value.schema.validation."
     done "preallocate" ("log.preallocate"): Boolean = "false", Any, Medium, Dynamic;
         "Reserves a segment's space when it is created."
     done "remote.copy.lag.bytes" ("log.remote.copy.lag.bytes"): Long = "-1", AtLeast(-1), Medium, Dynamic;
-        "Tiered: a sealed segment is copied when this many bytes follow it, or earlier by remote.copy.lag.ms. -1 takes the local retention."
+        "Tiered: a sealed segment is uploaded once this many bytes follow it, or earlier if \
+         remote.copy.lag.ms is reached. -1 uses the local retention."
     done "remote.copy.lag.ms" ("log.remote.copy.lag.ms"): Long = "0", AtLeast(-1), Medium, Dynamic;
-        "Tiered: a sealed segment is copied at this age, or earlier by remote.copy.lag.bytes. -1 takes the local retention."
+        "Tiered: a sealed segment is uploaded at this age, or earlier if remote.copy.lag.bytes is reached. \
+         -1 uses the local retention."
     done "remote.log.copy.disable": Boolean = "false", Any, Medium, Dynamic;
-        "Tiered: stops copying. Remote segments stay readable."
+        "Tiered: stops uploading segments. Existing remote segments stay readable."
     done "remote.log.delete.on.disable": Boolean = "false", Any, Medium, Dynamic;
         "Tiered: allows turning tiering off, which deletes the remote records."
     done "remote.storage.enable": Boolean = "false", Any, Medium, Dynamic;
-        "Tiered: copies the topic's sealed segments to the store. Compacted topics cannot be tiered."
+        "Tiered: uploads the topic's sealed segments to remote storage. Compacted topics cannot be tiered."
     done "retention.bytes" ("log.retention.bytes"): Long = "-1", Any, Medium, Dynamic;
         "Bytes a partition keeps, -1 for no limit."
     done "retention.ms" ("log.retention.ms"): Long = "604800000", AtLeast(-1), Medium, Dynamic;
-        "Milliseconds that records are kept, -1 for ever."
+        "Milliseconds that records are kept, -1 for no limit."
     done "segment.bytes" ("log.segment.bytes"): Int = "1073741824", AtLeast(1_048_576), Medium, Dynamic;
         "Size at which a segment is sealed."
     done "segment.index.bytes" ("log.index.size.max.bytes"): Int = "10485760", AtLeast(4), Medium, Dynamic;

@@ -21,17 +21,18 @@ keys! { TRANSACTIONS: Broker;
     done "transaction.max.timeout.ms": Int = "900000", AtLeast(1), High, ReadOnly;
         "Longest transaction timeout a producer may ask for."
     done "transaction.partition.verification.enable": Boolean = "true", Any, Low, ClusterWide;
-        "Checks that a partition belongs to the transaction before its records are taken (KIP-890)."
+        "Verifies that a partition was added to the transaction before transactional records are appended to \
+         it (KIP-890)."
     needless "transaction.remove.expired.transaction.cleanup.interval.ms": Int = "3600000", AtLeast(1), Low, ReadOnly;
-        "Interval between Kafka's checks for expired transactional ids. Ottla removes them on time."
+        "Interval between Kafka's checks for expired transactional ids. Ottla removes them as they expire."
     needless "transaction.state.log.load.buffer.size": Int = "5242880", AtLeast(1), High, ReadOnly;
-        "Batch size while transaction state is loaded. Ottla chooses the size of its reads."
+        "Batch size for loading transaction state. Ottla chooses its own read size."
     done "transaction.state.log.min.isr": Int = "2", AtLeast(1), High, ReadOnly;
         "Minimum number of in-sync replicas for writes to __transaction_state."
     done "transaction.state.log.num.partitions": Int = "50", AtLeast(1), High, ReadOnly;
-        "Partitions of __transaction_state."
+        "Number of partitions of __transaction_state."
     done "transaction.state.log.replication.factor": Short = "3", AtLeast(1), High, ReadOnly;
-        "Replicas of __transaction_state."
+        "Replication factor of __transaction_state."
     done "transaction.state.log.segment.bytes": Int = "104857600", AtLeast(1), High, ReadOnly;
         "Segment size of __transaction_state."
     needless "transaction.two.phase.commit.enable": Boolean = "false", Any, Low, ReadOnly;

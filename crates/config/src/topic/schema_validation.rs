@@ -1,10 +1,10 @@
-//! A topic's rules for the schemas of its records (ADR 0077).
+//! Topic settings for validating records against their schemas (ADR 0077).
 
 use std::sync::Arc;
 
 use super::TopicValues;
 
-/// The rule for the subject that must have a record's schema.
+/// The subject name strategy, which determines the subject that a record's schema must be registered under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectStrategy {
     /// `TOPIC-key` or `TOPIC-value`.
@@ -15,16 +15,16 @@ pub enum SubjectStrategy {
     TopicRecord,
 }
 
-/// The rules for the keys or for the values of a topic.
+/// The validation settings for either the record keys or the record values of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldValidation {
     /// `confluent.*.subject.name.strategy`.
     pub strategy: SubjectStrategy,
-    /// `ottla.*.payload.validation`: the payload must fit its schema, too.
+    /// `ottla.*.payload.validation`: the payload must also conform to its schema.
     pub checks_payload: bool,
 }
 
-/// The rules of a topic that checks its keys, its values, or both.
+/// The settings of a topic that validates its record keys, its record values, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaValidation {
     /// `None` if keys are not checked.
@@ -33,7 +33,7 @@ pub struct SchemaValidation {
     pub value: Option<FieldValidation>,
     /// The context of the subjects, with its leading dot. The default context is a lone dot.
     pub context: String,
-    /// False if invalid records are only counted.
+    /// True if a batch with an invalid record is rejected, false if invalid records are only counted.
     pub refuses: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Rules for the values of a group.
+//! Validates group configs.
 
 use super::{check_names, find};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     value::{Value, has_duplicates},
 };
 
-/// Checks the values of a group. Kafka answers INVALID_CONFIG if they are refused.
+/// Validates the configs of a group. Kafka reports a failure as INVALID_CONFIG.
 ///
 /// # Errors
 /// Kafka's message.
@@ -51,8 +51,9 @@ pub fn validate_group_overrides(overrides: &Overrides, layers: &Layers) -> Resul
     Ok(())
 }
 
-/// Checks a number against the limits for all groups. For `share.session.timeout.ms`, these are the broker
-/// keys `group.share.min.session.timeout.ms` and `group.share.max.session.timeout.ms`.
+/// Checks a number against the bounds that the broker sets for all groups. For example,
+/// `share.session.timeout.ms` is bounded by `group.share.min.session.timeout.ms` and
+/// `group.share.max.session.timeout.ms`.
 fn check_limits(name: &str, number: i64, layers: &Layers) -> Result<(), String> {
     let Some((kind, rest)) = name.split_once('.') else { return Ok(()) };
     let limit = |which: &str| layers.maybe_number(limit_key(kind, which, rest)?);

@@ -1,4 +1,5 @@
-//! Rules of tiered topics, with Kafka's error messages (KIP-405, KIP-950, KIP-1241).
+//! Validates the configs of tiered topics, with the same error messages as Kafka (KIP-405, KIP-950,
+//! KIP-1241).
 
 use crate::{
     overrides::Overrides,
@@ -8,7 +9,7 @@ use crate::{
     topic::{Retention, TopicValues},
 };
 
-/// Checks the values of a topic, if they turn tiering on.
+/// Validates the configs of a topic if they enable tiering.
 pub(super) fn check(overrides: &Overrides, layers: &Layers) -> Result<(), String> {
     let values = TopicValues { overrides, layers };
     if !values.wants_tiering() {
@@ -52,7 +53,8 @@ pub(super) fn check_change(before: &Overrides, after: &Overrides, layers: &Layer
     Ok(())
 }
 
-/// Checks the broker's defaults for topics after a dynamic change. Kafka does so also without tiered storage.
+/// Validates the broker's topic defaults after a dynamic change. Kafka does this even if tiered storage is
+/// disabled.
 pub(crate) fn check_changed_defaults(layers: &Layers) -> Result<(), String> {
     let values = TopicValues { overrides: &Overrides::new(), layers };
     ["ms", "bytes"].into_iter().try_for_each(|unit| {
@@ -61,7 +63,7 @@ pub(crate) fn check_changed_defaults(layers: &Layers) -> Result<(), String> {
     })
 }
 
-/// Returns the rules that the broker's defaults for topics break at the start.
+/// Returns the constraints that the broker's topic defaults violate, for the validation at startup.
 pub(crate) fn rules_of_defaults(layers: &Layers) -> Vec<Rule> {
     let values = TopicValues { overrides: &Overrides::new(), layers };
     let rule = |(unit, key): (&'static str, &'static str)| {
@@ -72,7 +74,8 @@ pub(crate) fn rules_of_defaults(layers: &Layers) -> Vec<Rule> {
     if layers.flag(SWITCH) { keys.into_iter().filter_map(rule).collect() } else { Vec::new() }
 }
 
-/// Checks that local retention does not exceed total retention. The names of the keys begin with `start`.
+/// Checks that local retention does not exceed total retention. `start` is the prefix of the setting names in
+/// the error message.
 fn check_local(retention: &Retention, start: &str) -> Result<(), String> {
     let Retention { unit, total, local, .. } = *retention;
     let problem = if total >= 0 && local == -1 {
@@ -85,7 +88,7 @@ fn check_local(retention: &Retention, start: &str) -> Result<(), String> {
     Err(format!("Invalid value {local} for configuration {start}local.retention.{unit}: {problem}"))
 }
 
-/// Checks that a segment is copied before local retention wants to delete it.
+/// Checks that a segment is due for upload no later than local retention would delete it.
 fn check_lag(retention: &Retention, start: &str) -> Result<(), String> {
     let unit = retention.unit;
     let lag = retention.copy_lag;

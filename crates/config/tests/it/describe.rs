@@ -1,4 +1,4 @@
-//! Compares DescribeConfigs entries with the answers of Kafka 4.4.0. Each file in `facts/` has one situation.
+//! Compares DescribeConfigs entries with the responses of Kafka 4.4.0. Each file in `facts/` is one scenario.
 
 use std::{collections::BTreeMap, path::Path};
 

@@ -1,4 +1,4 @@
-//! Compares the checks of dynamic values with the verdicts of Kafka 4.4.0 in `verdicts.txt`.
+//! Compares the validation of dynamic configs with the results of Kafka 4.4.0, recorded in `verdicts.txt`.
 
 use ottla_config::{
     BrokerResource, Layers, Overrides, Settings, validate_broker_overrides, validate_topic_override,

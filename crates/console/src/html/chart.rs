@@ -1,4 +1,4 @@
-//! Line charts as SVG. Times with incomplete values or without any have a shaded background.
+//! Line charts as SVG. Periods with incomplete or missing values have a shaded background.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,18 +10,18 @@ use ottla_report::{HISTORY_SECONDS, SAMPLE_SECONDS};
 
 use super::{UNKNOWN, duration};
 
-/// Width of the drawing, in its own units.
+/// Width of the drawing, in SVG user units.
 const WIDTH: u32 = 720;
-/// Height of the drawing, in its own units.
+/// Height of the drawing, in SVG user units.
 const HEIGHT: f32 = 100.0;
 /// Shortest time axis, in seconds.
 const MIN_SECONDS: u32 = 300;
-/// Time between two points from which the line has a gap, in seconds.
+/// Two points that are at least this many seconds apart are not connected.
 const GAP: u32 = 4 * SAMPLE_SECONDS;
 
 /// Values by their time in seconds since 1970.
 pub(crate) type Series = BTreeMap<u32, f32>;
-/// The times of all measurements. A time has `true` if no broker's part is missing.
+/// The times of all samples, each with `true` if no broker's value is missing.
 pub(crate) type Coverage = BTreeMap<u32, bool>;
 
 /// One or two named series.
@@ -31,7 +31,7 @@ pub(crate) struct Chart<'a> {
     pub coverage: &'a Coverage,
     /// End of the time axis, in seconds since 1970.
     pub now: u32,
-    /// Writes a value with its unit.
+    /// Formats a value with its unit.
     pub show: fn(f32) -> String,
 }
 
@@ -66,7 +66,7 @@ impl Chart<'_> {
                     span { (clock(self.start())) } span { (clock(self.start().midpoint(self.now))) } span { (clock(self.now)) " UTC" }
                 }
                 div.note.hint {
-                    @if self.times().any(|(_, is_whole)| !is_whole) { "Shaded: a broker's part is missing." }
+                    @if self.times().any(|(_, is_whole)| !is_whole) { "Shaded: a broker's data is missing." }
                     @else if !shade.is_empty() { "Shaded: no measurements." }
                 }
             }
@@ -100,7 +100,8 @@ impl Chart<'_> {
         }
     }
 
-    /// Returns a line for each time, for the script: the place, the time and the values.
+    /// Returns the data for the browser script: one line per sample with the x coordinate, the time and the
+    /// values.
     fn points(&self) -> String {
         let line = |(time, _)| {
             let values: Vec<_> = self.series.iter().map(|(_, points)| self.value(points, time)).collect();
@@ -109,7 +110,8 @@ impl Chart<'_> {
         self.times().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    /// Draws either the whole or the incomplete values. A line between both kinds would look like a change.
+    /// Draws either the complete or the incomplete values. The two kinds are never connected, because the
+    /// step between them would look like a real change.
     fn line(&self, points: &Series, top: f32, draws_whole: bool) -> String {
         let mut path = String::new();
         let mut last = None;
@@ -119,7 +121,7 @@ impl Chart<'_> {
             } else if let Some(value) = points.get(&time) {
                 let x = self.x(time);
                 let y = HEIGHT * (1.0 - value / top);
-                // A line without a length is drawn as a dot.
+                // A line of length zero is drawn as a dot.
                 let _ = match last.replace(time).is_some_and(|last| time - last < GAP) {
                     true => write!(path, "L{x} {y:.0}"),
                     false => write!(path, "M{x} {y:.0}h0"),
@@ -129,7 +131,7 @@ impl Chart<'_> {
         path
     }
 
-    /// Draws a box between two whole measurements if something is missing between them.
+    /// Returns the path that shades the area between two complete samples if data is missing between them.
     fn shade(&self) -> String {
         let mut edges = BTreeSet::from([self.start(), self.now]);
         edges.extend(self.times().filter(|(_, is_whole)| *is_whole).map(|(time, _)| time));
@@ -149,7 +151,7 @@ fn clock(time: u32) -> String {
     format!("{:02}:{:02}:{:02}", time / 3600 % 24, time / 60 % 60, time % 60)
 }
 
-/// Returns the next value of the form 1, 2 or 5 times a power of ten.
+/// Rounds up to 1, 2 or 5 times a power of ten.
 fn round_up(value: f32) -> f32 {
     let power = 10_f32.powf(value.max(0.1).log10().floor());
     [1.0, 2.0, 5.0].map(|factor| factor * power).into_iter().find(|top| *top >= value).unwrap_or(10.0 * power)

@@ -1,4 +1,4 @@
-//! The difference between two texts, line by line.
+//! Renders a line-by-line diff of two texts.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tokio::time::Instant;
 const CONTEXT: usize = 3;
 /// Maximum number of lines of each text that are compared. Further ones are left out.
 const MAX_LINES: usize = 10_000;
-/// Longest search for the shortest difference. Afterwards, the result is right, but longer.
+/// Time limit for finding the shortest diff. If it expires, the diff is still correct, but longer.
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// Returns the changed lines with their neighbours. Signs say the same as the colours.
+/// Returns the changed lines with their context. They are marked with `+` and `-` as well as with colors.
 pub(crate) fn difference(old: &str, new: &str) -> Markup {
     let is_cut = [old, new].iter().any(|text| text.lines().nth(MAX_LINES).is_some());
     let [old, new] = [old, new].map(|text| Vec::from_iter(text.lines().take(MAX_LINES)));

@@ -1,10 +1,11 @@
-//! Moves a finished page below `ottla.console.path.prefix`. So no template needs to know the prefix.
+//! Adds `ottla.console.path.prefix` to the URLs of a rendered page, so that no template needs to know the
+//! prefix.
 
-/// The ends of the names of attributes with a URL, such as `formaction` and `data-url`.
+/// Name suffixes of the attributes that contain a URL. They also match `formaction` and `data-url`.
 const URL_ATTRIBUTES: [&str; 4] = ["href", "action", "src", "url"];
 
-/// Puts the prefix before each absolute path in the attributes with URLs. Templates escape the quotation
-/// marks in all values, so no text of a user looks like an attribute.
+/// Inserts the prefix before each absolute path in a URL attribute. A text search is safe, because the
+/// templates escape quotation marks in all values, so user input never looks like an attribute.
 pub(crate) fn with_prefix(page: String, prefix: &str) -> String {
     if prefix.is_empty() {
         return page;

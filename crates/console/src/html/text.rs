@@ -1,4 +1,4 @@
-//! Numbers, times, URLs and commands as texts.
+//! Formats numbers, times, URLs and commands.
 
 use std::fmt::Display;
 
@@ -35,7 +35,7 @@ pub(crate) fn exact_moment(ms: i64) -> String {
     if seconds == super::UNKNOWN { seconds } else { format!("{seconds}.{:03}", ms % 1000) }
 }
 
-/// Reads a date in UTC, with as much of a time as the user likes. Returns milliseconds since 1970.
+/// Parses a date in UTC, optionally followed by a partial or full time. Returns milliseconds since 1970.
 pub(crate) fn parse_moment(text: &str) -> Result<i64> {
     let parse = || {
         let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');

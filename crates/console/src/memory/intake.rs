@@ -1,4 +1,7 @@
-//! Counts the metadata, offsets and reports that a page reads (ADR 0071).
+//! Accounts for the memory of the metadata, offsets and reports that a page reads (ADR 0071).
+//!
+//! Before a response is read, its memory is estimated as a multiple of its size. A response that would exceed
+//! the page's limit is refused, and the page is then restarted with a larger reservation.
 
 use std::sync::{
     Arc,
@@ -12,15 +15,17 @@ use tokio::sync::watch;
 
 /// Estimate of a page's memory for each byte of a report in JSON.
 const PER_REPORT_BYTE: usize = 3;
-/// The same estimate for Kafka's responses. A partition has 26 bytes there, but several vectors here.
+/// The same estimate for Kafka's responses. A partition takes 26 bytes on the wire, but several vectors once
+/// it is decoded.
 const PER_RESPONSE_BYTE: usize = 12;
 
-/// The responses of one page. They count until the page ends, because the page may keep their contents.
+/// Tracks the responses of one page. They stay accounted for until the page ends, because it may keep their
+/// contents.
 #[derive(Debug, Default)]
 pub(crate) struct Intake {
     /// Bytes beyond which responses are refused.
     limit: usize,
-    /// Bytes that the page has reserved for responses. They count already.
+    /// Bytes that the page has reserved for responses, and that are therefore already accounted for.
     reserved: usize,
     bytes: Mutex<usize>,
     refused: watch::Sender<usize>,
@@ -33,7 +38,7 @@ impl Intake {
         Arc::new(Self { limit, reserved, bytes: Mutex::new(0), refused, of_all_pages })
     }
 
-    /// True if the page lacks a response, so that its result is useless.
+    /// True if a response was refused, which makes the page's result useless.
     pub(crate) fn has_refused(&self) -> bool {
         *self.refused.borrow() > 0
     }
@@ -43,7 +48,7 @@ impl Intake {
         let _ = self.refused.subscribe().wait_for(|refused| *refused > 0).await;
     }
 
-    /// Returns the bytes of all responses, with the refused ones.
+    /// Returns the estimated memory of all responses, including the refused ones.
     pub(crate) fn wanted(&self) -> usize {
         let admitted = *self.bytes.lock();
         admitted + *self.refused.borrow()

@@ -1,4 +1,4 @@
-//! ACLs, and the answer to the question whether a user may do something.
+//! Pages that list, add and remove ACLs, and that check whether a user has a permission.
 
 use maud::{Markup, html};
 use ottla_client::{Client, text};
@@ -15,7 +15,8 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Kafka's numbers: the filter for any value, the operation All, the permissions, and the pattern types.
+/// Kafka's wire codes for the filter that matches any value, the operation All, the permission types, and the
+/// pattern types.
 const ANY: i8 = 1;
 const ALL: i8 = 2;
 const DENY: i8 = 2;
@@ -83,7 +84,7 @@ impl Acl {
         if self.allows { "allow" } else { "deny" }
     }
 
-    /// Returns the pattern type and the permission as Kafka's numbers.
+    /// Returns the pattern type and the permission type as Kafka's wire codes.
     fn codes(&self) -> (i8, i8) {
         (if self.is_prefix { PREFIXED } else { LITERAL }, if self.allows { ALLOW } else { DENY })
     }
@@ -220,7 +221,7 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
         None => html::empty(NO_AUTHORIZER),
         Some(_) if request.text("principal").is_empty() => html! {},
         Some(authorizer) => {
-            // The answer tells as much as the ACLs, so the user must be allowed to read them.
+            // The result reveals as much as the ACLs themselves, so the user must be allowed to read them.
             describe(request.client()).await?;
             let asked = Acl::given(request)?;
             let authorizer = authorizer.load();

@@ -1,5 +1,5 @@
-//! Balances a cluster or drains a broker. The moves run in this node, as those of `ottla cluster` do in a
-//! terminal.
+//! Pages that balance the cluster or drain a broker. The moves are driven by a background job in this node,
+//! in the same way as `ottla cluster` drives them from a terminal.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,25 +16,25 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Number of partitions above which the page comes first, and its plan afterwards.
+/// Above this number of partitions, the page is sent first and its plan is loaded afterwards.
 const MANY_PARTITIONS: usize = 20_000;
 
-/// The moves that a user has started here. One job runs at a time.
+/// The replica moves that a user has started in this console. Only one job runs at a time.
 #[derive(Default)]
 pub(crate) struct Job {
     title: String,
     owner: Option<Principal>,
     progress: Progress,
-    /// Bytes that were copied, and the milliseconds without a pause that this has taken.
+    /// The bytes copied so far, and the milliseconds that this has taken, excluding pauses.
     copied: (u64, i64),
     shown: Option<Millis>,
     pause: Option<String>,
     stops: bool,
-    /// The result, after the end.
+    /// The result, once the job has ended.
     end: Option<(Tone, String)>,
 }
 
-/// Shows the steps of a run in the job.
+/// Records the progress of a balancer run in the [`Job`].
 struct Onlooker(Arc<ConsoleState>);
 
 impl Onlooker {
@@ -45,7 +45,7 @@ impl Onlooker {
 
 impl Operator for Onlooker {
     fn note(&mut self, text: &str) {
-        tracing::info!("Moves of the console: {text}");
+        tracing::info!("Replica moves started in the console: {text}");
     }
 
     fn pause(&mut self, reason: Option<String>) {
@@ -79,7 +79,7 @@ pub(crate) fn progress(request: &Request) -> Markup {
     let Some(job) = job.as_ref() else { return html! {} };
     let program = request.command("cluster", &[]);
     if let Some((tone, text)) = &job.end {
-        // An error may name a topic that other users may not see.
+        // Only the owner sees the result, because an error may name a topic that other users may not see.
         return html! { @if job.owner == request.user { (html::alert(*tone, &html! { (with_program(text, &program)) })) } };
     }
     let Progress { finished, moves_left, bytes_left, .. } = &job.progress;
@@ -131,10 +131,11 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
         title: title.clone(),
         action: "Start the moves",
         fields: html! {
-            p { @if drained.is_some() { "This cordons the broker, and moves all its replicas away." } @else { "This evens out replicas, bytes and leaders." } " Clients go on meanwhile." }
+            p { @if drained.is_some() { "This cordons the broker, and moves all its replicas away." } @else { "This evens out replicas, bytes and leaders." } " Clients keep working meanwhile." }
             (html::field("Throttle", "throttle", throttle, "Bytes per second that each broker may copy, or none."))
             (html::field("Disk limit", "limit", limit, "Highest use of a disk, in percent."))
-            // A link must not give this consent, so only a sent form selects the box.
+            // A crafted link must not be able to give this consent, so only a submitted form can check the
+            // box.
             @if is_late || planned.fewer_racks.is_some() {
                 label.check { input type="checkbox" name="fewer_racks" checked[!goals.keeps_racks]; "Allow fewer racks" }
             }
@@ -173,7 +174,7 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
         .await
 }
 
-/// Returns the plan, and the reason why it cannot run.
+/// Returns the plan and, if it cannot be executed, the reason.
 async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option<String>)> {
     let survey = Survey::take(request.client()).await?;
     if goals.leaving.iter().any(|id| survey.cluster.broker(*id).is_none()) {
@@ -198,12 +199,12 @@ fn preview(plan: &Plan, program: &str) -> Markup {
     };
     html! {
         @if let Some(racks) = &plan.fewer_racks {
-            (html::alert(Tone::Bad, &html! { strong { "The plan gives up racks." } " " (racks) " To avoid this, first add a broker to the missing rack." }))
+            (html::alert(Tone::Bad, &html! { strong { "The plan spreads replicas over fewer racks." } " " (racks) " To avoid this, first add a broker to the missing rack." }))
         }
         p { strong { @if plan.moves.is_empty() { "Nothing needs to move." } @else { "The plan has " (count(plan.moves.len(), "move")) ", and copies " (size(plan.bytes())) "." } } }
         @for problem in &plan.problems { (html::alert(Tone::Warn, &html! { (with_program(problem, program)) })) }
-        @for id in &plan.without_rack { (html::alert(Tone::Warn, &html! { "Broker " (id) " has no broker.rack, so it counts as a further rack." })) }
-        @for id in &plan.failed_dirs { (html::alert(Tone::Warn, &html! { "A log directory of broker " (id) " is offline. The plan gives it up." })) }
+        @for id in &plan.without_rack { (html::alert(Tone::Warn, &html! { "Broker " (id) " has no broker.rack, so it counts as a separate rack." })) }
+        @for id in &plan.failed_dirs { (html::alert(Tone::Warn, &html! { "A log directory of broker " (id) " is offline. The plan abandons the replicas in it." })) }
         (html::table("Plan", &["Broker", "#Replicas", "#Leaders", "#On disks"], &rows))
     }
 }
@@ -211,7 +212,7 @@ fn preview(plan: &Plan, program: &str) -> Markup {
 fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: Plan) -> Result<()> {
     let mut job = request.shared.job.lock();
     if job.as_ref().is_some_and(|job| job.end.is_none()) {
-        return Err(PageError::busy("Other moves are running. Wait for their end, or stop them."));
+        return Err(PageError::busy("Other moves are running. Wait until they finish, or stop them."));
     }
     let progress = Progress { moves_left: plan.moves.len(), bytes_left: plan.bytes(), ..Progress::default() };
     *job = Some(Job { title, owner: request.user.clone(), progress, ..Job::default() });
@@ -232,7 +233,7 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: P
         let end = match (outcome, drained) {
             (Ok(Outcome::Done(_)), Some(id)) => (
                 Tone::Good,
-                format!("Broker {id} has no replicas. Before you stop it, ask: ottla cluster can-stop {id}"),
+                format!("Broker {id} has no replicas. Before you stop it, run: ottla cluster can-stop {id}"),
             ),
             (Ok(Outcome::Done(moves)), None) => (Tone::Good, format!("Finished {}.", count(moves, "move"))),
             (Ok(Outcome::Interrupted), _) => {

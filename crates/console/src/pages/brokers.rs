@@ -124,7 +124,7 @@ fn disks(facts: &Facts) -> Markup {
             }
         }
     };
-    html::table("Disks", &["Log directory", "State", "Used", "Scrub", "Damage"], &rows)
+    html::table("Disks", &["Log directory", "State", "Used", "Scrub", "Corruption"], &rows)
 }
 
 fn network(views: &[NodeView]) -> Markup {

@@ -24,7 +24,8 @@ fn records(lag: f32) -> String {
 
 /// Draws traffic, latency and lag. The reports need [`part::SAMPLES`].
 pub(super) fn of_cluster(request: &Request, reports: &Answers<Report>) -> Markup {
-    // The kept samples came from other users' pages, so a broker must confirm this user's permission.
+    // The cached samples may have been fetched for other users, so a broker must confirm that this user may
+    // see them.
     if reports.by_node.is_empty() || reports.denies(part::SAMPLES) {
         return html::empty(
             "The charts need a broker that answers, and the permission Describe on the cluster.",
@@ -60,7 +61,8 @@ pub(super) fn of_cluster(request: &Request, reports: &Answers<Report>) -> Markup
     html! { div.charts { (traffic.draw()) (latency.draw()) (lag.draw()) } }
 }
 
-/// Draws the lag of the group that the reports are about. `lag` is its present lag, if all parts are known.
+/// Draws the lag of the group that the reports are about. `lag` is its current lag, if that is known for all
+/// partitions.
 pub(super) fn of_group(
     request: &Request,
     reports: &Answers<Report>,
@@ -71,7 +73,8 @@ pub(super) fn of_group(
     let mut lags = Series::new();
     for (time, part) in reports.all().flat_map(|report| &report.lag_history) {
         let known = lags.entry(*time).or_default();
-        // Each leader has a part of a queue's lag. A coordinator has all the lag of another group.
+        // For a share group, each leader reports a part of the lag, so the parts are added up. For other
+        // groups, the coordinator reports all of it.
         *known = if is_queue { *known + part } else { known.max(*part) };
     }
     let mut coverage = match is_queue {
@@ -86,7 +89,8 @@ pub(super) fn of_group(
     Chart { title: "Lag", series: &[("This group", &lags)], coverage: &coverage, now, show: records }.draw()
 }
 
-/// Returns the times of `lags`. A time is whole if each broker of that time still has its history.
+/// Returns the coverage of the times in `lags`. A time is complete if every broker that was running then
+/// still has its history.
 fn coverage_of_queue(reports: &Answers<Report>, lags: &Series, now: u32) -> Coverage {
     let mut history = History::default();
     for (broker, report) in &reports.by_node {

@@ -1,4 +1,4 @@
-//! The settings of topics, groups and brokers, with the help of each key.
+//! Pages that show and change the settings of topics, groups and brokers, with the help text of each setting.
 
 mod harm;
 mod preview;
@@ -18,20 +18,20 @@ use crate::{
     units,
 };
 
-/// Kafka's number for the source of a dynamic value of one broker.
+/// Kafka's config source code for a dynamic value of one broker.
 const ONE_BROKER: i8 = 2;
-/// Kafka's number for the source of a dynamic value of all brokers.
+/// Kafka's config source code for a dynamic default of all brokers.
 const ALL_BROKERS: i8 = 3;
-/// Kafka's number for the source of a value that nobody has set.
+/// Kafka's config source code for a built-in default.
 const DEFAULT: i8 = 5;
 
-/// The owner of some settings.
+/// The topic, group or broker whose settings a page shows.
 struct Owner<'a> {
     resource: Resource,
     scope: Scope,
-    /// The name of the parameter, and of the option of `kafka-configs`.
+    /// The name of the URL parameter, and of the `kafka-configs` option, that selects the resource.
     noun: &'a str,
-    /// Kafka's number for the source of a value that was set for this owner.
+    /// Kafka's config source code for a value that was set on this resource itself.
     source: i8,
 }
 
@@ -124,14 +124,14 @@ async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Repl
         format!("Settings of {} {}", owner.noun, owner.resource.name),
         html! {
             (head)
-            (html::filter(request, "Key, or words of its help", &[owner.noun], &html! {}))
+            (html::filter(request, "Name or description", &[owner.noun], &html! {}))
             @if entries.is_empty() { (html::empty("No key matches the search.")) }
             @else { (html::table("Settings", &["Key", "Value", "Source"], &rows)) (pages) }
         },
     )
 }
 
-/// Adds the keys that Kafka lacks. DescribeConfigs shows them only after they were set.
+/// Adds the settings that Kafka does not have, because DescribeConfigs only returns them once they are set.
 fn add_own_keys(entries: &mut Vec<Entry>, scope: Scope) {
     for key in table::of(scope).filter(|key| key.is_own() && key.is_dynamic()) {
         if entries.iter().all(|entry| entry.name.as_str() != key.name) {
@@ -177,7 +177,7 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
         preview: html! {
             @if let Err(fault) = &new { p.hint { (fault.text) } }
             @else if let Some(new) = units::with_unit(name, shown) { p { "New value: " strong { (new) } } }
-            @if old.contains(&None) && !harms.is_empty() { p { "A broker does not tell its present value. The change may have this effect:" } }
+            @if old.contains(&None) && !harms.is_empty() { p { "The current value of a broker is unknown. The change may have this effect:" } }
             @if needs_preview(request, confirm) { (preview::describe(request, &resource, key, &harms).await) }
         },
         command: command(request, owner, for_all, name, (!removes).then_some(shown)),
@@ -191,7 +191,8 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
     change.offer(request, alter).await
 }
 
-/// Returns the values that a change replaces. Each broker's file can have another one. `None` is unknown.
+/// Returns the values that a change replaces. There can be several, because each broker's configuration file
+/// can have a different one. `None` stands for an unknown value.
 async fn present_values(request: &Request, entry: &Entry, for_all: bool) -> Vec<Option<String>> {
     // `log.retention.ms` has no value while only `log.retention.hours` is set.
     let value = |entry: &Entry| entry.value.as_deref().map_or_else(|| inherited(entry, -1), str::to_owned);
@@ -209,12 +210,13 @@ async fn present_values(request: &Request, entry: &Entry, for_all: bool) -> Vec<
     join_all(asked).await
 }
 
-/// Returns the topic key whose default a broker key sets, or else the key itself.
+/// If `name` is a broker setting that provides the default of a topic setting, returns that topic setting.
+/// Otherwise, returns `name`.
 fn topic_key(name: &str) -> &str {
     table::of(Scope::Topic).find(|key| key.broker_key == Some(name)).map_or(name, |key| key.name)
 }
 
-/// Returns the value that counts when the value of `source` is removed, in the unit of the entry.
+/// Returns the value that takes effect when the value from `source` is removed, in the unit of the entry.
 fn inherited(entry: &Entry, source: i8) -> String {
     // A broker's own value overrides the value for all brokers, but the other brokers may have none.
     let is_gone = |other| other == source || (source == ALL_BROKERS && other == ONE_BROKER);
@@ -233,7 +235,7 @@ fn fields(request: &Request, owner: &Owner<'_>, entry: &Entry, value: &str) -> M
     let key = owner.key(entry);
     html! {
         @if let Some(key) = key { p { (key.doc) } }
-        @if let Some(now) = with_unit(entry) { p { "Present value: " strong { (now) } } }
+        @if let Some(now) = with_unit(entry) { p { "Current value: " strong { (now) } } }
         @if entry.is_sensitive { label.field { span { "Value" } input type="password" name="value" autocomplete="off"; } }
         @else { (html::field("Value", "value", value, &key.map(help).unwrap_or_default())) }
         (html::check_box(request, "Remove the value, and use the default", "remove"))

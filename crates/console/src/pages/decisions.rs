@@ -7,7 +7,7 @@ use crate::html::{self, Tone};
 
 /// Number of decisions that the overview shows.
 const SHOWN: usize = 6;
-/// Number of characters after which a change is cut. Its row unfolds to the whole line of the audit log.
+/// Number of characters after which a summary is truncated. Its row expands to the full audit log line.
 const MAX_CHANGE: usize = 90;
 
 pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
@@ -21,7 +21,7 @@ pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
                     }
                     p.hint { (html::moment(decision.time)) " UTC: " (decision.message) }
                 } }
-                // The unfolded row also names a sender that has the user's own name.
+                // A forwarding node with the same name as the user is only shown in the expanded row.
                 @let through = decision.through.as_ref().filter(|it| it.rsplit_once(" at ").is_none_or(|(name, _)| name != decision.principal));
                 td.who { (decision.principal) @if let Some(through) = through { div.hint { "through " (through) } } }
                 td.n { (html::duration(now_ms.saturating_sub(decision.time))) " ago" }
@@ -35,7 +35,7 @@ pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
     }
 }
 
-/// Returns a change without its list of partitions, and cuts a long one.
+/// Returns the description of a change without its list of partitions, truncated if it is long.
 fn summary(change: &str) -> String {
     match change.split_once(": ") {
         Some((counted, _)) if counted.contains(" partitions") && counted.len() <= MAX_CHANGE => {

@@ -12,10 +12,11 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Time in milliseconds after which a file is sent with the records that it has.
+/// Time in milliseconds after which the file is sent with the records collected so far.
 const EXPORT_MS: i64 = 10_000;
 
-/// Returns the maximum bytes of records in a file. The largest value fits in Base64.
+/// Returns the maximum bytes of records in a file, chosen so that the largest value fits when encoded in
+/// Base64.
 pub(crate) fn file_limit(record_limit: usize) -> usize {
     record_limit / 2 * 3
 }
@@ -51,7 +52,7 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         }
         left.extend((!offsets.is_empty()).then_some((partition, offsets)));
     }
-    // A search may have missed a record that is not decoded.
+    // A search may have missed a record that could not be decoded.
     let may_miss = !wanted.is_all() && decoder.as_ref().is_some_and(|it| !it.faults().is_empty());
     let is_whole = left.is_empty() && !file.omits && !may_miss;
     let mut bytes = file.finish();
@@ -65,12 +66,12 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
     Ok(Reply::File { name, bytes })
 }
 
-/// Lines in a buffer that cannot grow.
+/// The lines of the export, in a buffer of fixed size.
 struct File {
     out: Cursor<Box<[u8]>>,
-    /// True if the last record must go into the next file.
+    /// True if the last record did not fit and must go into the next file.
     is_full: bool,
-    /// True if a line lacks its record.
+    /// True if the contents of a record were omitted because it is too large.
     omits: bool,
 }
 

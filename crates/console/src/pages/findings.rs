@@ -21,7 +21,8 @@ pub(crate) fn badge(finding: &Finding) -> Markup {
     html::badge(tone(finding.severity), finding.kind)
 }
 
-/// Returns a box for each finding. `reader` is a group that can skip the records that they name.
+/// Returns an alert box for each finding. `reader` is the group, if any, for which linked records offer a
+/// skip button.
 pub(crate) fn all(request: &Request, findings: &[Finding], reader: Option<&str>) -> Markup {
     html! {
         @for finding in findings {
@@ -35,7 +36,7 @@ pub(crate) fn all(request: &Request, findings: &[Finding], reader: Option<&str>)
     }
 }
 
-/// Returns a box with the verdict on a group, for a page about more than this group.
+/// Returns an alert box with the main finding about a group, for pages that cover more than this group.
 pub(crate) fn of_group(group: &Group) -> Markup {
     let Finding { severity, kind, fact, remedy, .. } = group.verdict();
     let text =
@@ -43,7 +44,8 @@ pub(crate) fn of_group(group: &Group) -> Markup {
     html::alert(tone(*severity), &text)
 }
 
-/// Returns the URL of a record's page, which offers to skip the record for `reader`.
+/// Returns the URL of a record's page. If `reader` names a group, that page offers to let the group skip the
+/// record.
 pub(crate) fn record_url(topic: &str, partition: i32, offset: i64, reader: Option<&str>) -> String {
     let group = reader.map(|id| html::url("", &[("group", id)]).replacen('?', "&", 1));
     html::record_url(topic, partition, offset) + &group.unwrap_or_default()

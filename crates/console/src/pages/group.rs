@@ -28,7 +28,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let facts = Facts::gather_with(request.client(), id, ottla_report::part::SAMPLES).await?;
     let group = &facts.judged;
     let (shown, pages) = html::pages(request, facts.positions.len());
-    // A share group cannot skip one record.
+    // A share group cannot skip a single record.
     let reader = (!facts.is_queue()).then_some(id);
     let live = html! {
         (facts.reports.warning())

@@ -223,7 +223,7 @@ fn topic_option(facts: &Facts) -> &'static str {
     if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" }
 }
 
-/// Describes what a group would repeat or skip without these positions.
+/// Describes how many records a group would reprocess or skip if it lost these offsets.
 fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Markup {
     let mut repeated = 0;
     let mut skipped = 0;
@@ -240,7 +240,7 @@ fn lost_positions<'a>(positions: impl Iterator<Item = &'a Position>) -> Markup {
         }
     }
     html::harm(&html! {
-        strong { "The group forgets its progress." }
+        strong { "The group loses its progress." }
         " If it returns, it repeats " (bound) (count(repeated, "record")) " with the offset reset " code { "earliest" }
         ", or skips " (bound) (count(skipped, "record")) " with " code { "latest" } "."
     })

@@ -11,7 +11,7 @@ use crate::{
     request::{Reply, Request, Result},
 };
 
-/// A narrow screen shows only the first three columns.
+/// Returns the table of groups. A narrow screen shows only its first three columns.
 pub(crate) fn table(groups: &[Group]) -> Markup {
     let rows = html! {
         @for group in groups {

@@ -1,4 +1,4 @@
-//! Begins and ends sessions.
+//! The login and logout pages.
 
 use axum::http::StatusCode;
 use maud::html;
@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
-    // Browsers read `//host` and `/\host` as the address of another site.
+    // Prevents an open redirect: browsers treat `//host` and `/\host` as addresses of another site.
     let is_own = |next: &&str| {
         next.starts_with('/')
             && !next.starts_with("//")
@@ -55,8 +55,8 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
     })
 }
 
-/// Checks the password, if the request has one. This runs before the page gets its place, so that waiting
-/// attempts keep no other page from running.
+/// Checks the password if the request is a login attempt. This runs before the request takes one of the
+/// limited rendering slots, so that queued attempts cannot block other pages.
 pub(crate) async fn attempt(request: &mut Request, mark: &str) {
     if !request.is_post || request.path != "/login" || request.user.is_some() {
         return;
@@ -75,7 +75,7 @@ pub(crate) async fn attempt(request: &mut Request, mark: &str) {
         }
         Err(LoginError::Wrong) => {
             parts.counts.failed_logins.add(1);
-            // The name is not logged, because users type passwords into its field.
+            // The user name is not logged, because users sometimes type their password into that field.
             info!("Failed login to the console from {from}");
             forbidden("The name or the password is wrong.")
         }

@@ -1,4 +1,4 @@
-//! The copies of other clusters: the state and lag of each partition, and the groups that are not ready.
+//! The mirrors page: the state and lag of each mirrored partition, and the groups that are not ready.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     }
     let live = html! {
         (answers.warning())
-        @if mirrors.is_empty() { (html::empty("This cluster copies no other. kafka-cluster-mirrors creates a mirror.")) }
+        @if mirrors.is_empty() { (html::empty("This cluster has no mirrors. Create one with kafka-cluster-mirrors.")) }
         @else {
             @for mirror in mirrors.values() { (source(mirror)) }
             (partitions(request, &mirrors))

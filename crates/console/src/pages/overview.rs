@@ -1,4 +1,4 @@
-//! The first page: problems, charts, lagging groups, and the controller's decisions.
+//! The start page: problems, charts, lagging groups, and the controller's latest decisions.
 
 use maud::{Markup, html};
 use ottla_diagnosis::{Diagnosis, Severity};
@@ -19,7 +19,8 @@ const SHOWN_GROUPS: usize = 5;
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
     let (nodes, mut facts) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
-    // Answers of one connection come in order, so the questions that may wait for a controller come last.
+    // Responses on a connection arrive in order, so the requests that may wait for a controller are sent
+    // last.
     let (quorum, decisions) =
         futures::join!(controllers(client), cluster::any_report(client, part::DECISIONS));
     facts.controllers = quorum;
@@ -70,7 +71,7 @@ fn summary(request: &Request, diagnosis: &Diagnosis) -> Markup {
     }
 }
 
-/// Returns a tile with a sum over the topics. As in findings, internal topics are counted apart.
+/// Returns a tile with a sum over the topics. As in the findings, internal topics are counted separately.
 fn tile(name: &str, topics: Option<&[TopicState]>, of: fn(&TopicState) -> usize) -> Markup {
     let [own, internal] = [false, true].map(|wanted| {
         topics

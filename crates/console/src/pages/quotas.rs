@@ -45,7 +45,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
                 td.name { @for (kind, name) in entity { (kind) " " code { (name) } " " } }
                 td { (KEYS.iter().find(|it| it.0 == *key).map_or(*key, |it| it.1)) }
                 td.n { (units::with_unit(key, value).unwrap_or(value.clone())) }
-                // The form cannot tell an empty name from a missing name.
+                // The form cannot distinguish an empty name from a missing one, so such quotas get no link.
                 td { @if request.may_change() && entity.iter().all(|(_, name)| !name.is_empty()) { a href=(html::url("/access/set-quota", &[&entity[..], &[("key", key), ("value", value)]].concat())) { "Change" } } }
             }
         }

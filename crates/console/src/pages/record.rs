@@ -1,4 +1,4 @@
-//! One record, and the downloads of its parts.
+//! Shows one record, and serves its key, value and headers as downloads.
 
 use maud::{Markup, PreEscaped, html};
 use ottla_client::dead_letters::Origin;
@@ -14,7 +14,7 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Bytes of HTML for a value. The rest is only in the download.
+/// Maximum bytes of HTML for a value. The rest is only available in the download.
 const VALUE_ROOM: usize = 384 << 10;
 /// The same limit for a key, and for one header.
 const FIELD_ROOM: usize = 64 << 10;
@@ -140,7 +140,7 @@ impl Page<'_> {
         html! { a href=(url) aria-label={ "Download " (part) } { "Download" } }
     }
 
-    /// Returns a part as JSON if it can be decoded, and a line about its schema.
+    /// Returns the key or value as JSON if it can be decoded, and a line about its schema.
     fn decoded(&self, part: Part) -> (Option<String>, Markup) {
         let Some(data) = part.envelope(self.record) else { return (None, html! {}) };
         let Some(decoder) = self.source.decoder else {

@@ -1,4 +1,4 @@
-//! Writes a new record, or a changed copy of one.
+//! Produces a new record, or an edited copy of an existing one.
 
 mod schemas;
 
@@ -26,7 +26,7 @@ use crate::{
 const MAX_WRITTEN: usize = 1 << 20;
 /// The same limit for the number of its headers.
 const MAX_HEADERS: usize = 1000;
-/// Maximum bytes of a text that the form shows. A copy keeps a longer one unchanged.
+/// Maximum bytes of a text that the form lets the user edit. A longer one is copied unchanged.
 const MAX_EDITED: usize = 64 << 10;
 
 type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
@@ -64,9 +64,11 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let first_key = record.key.clone();
     let replaced = edit(request, &mut record)?;
     let encoded = encode(request, registry, &firsts, [first_key.clone(), replaced], &mut record).await;
-    // The first form has not sent its values yet.
+    // When the form is first shown, its preselected subjects have not been submitted, so the record is not
+    // encoded with them yet.
     let is_typed = request.is_post || firsts.iter().all(|first| !first.has_subject());
-    // The first producer may have had another partitioner.
+    // An unchanged key stays in its partition, because the original producer may have used a different
+    // partitioner.
     let home = if record.key == first_key && name == request.text("topic") { home } else { None };
     let deletes = record.value.is_none() && may_compact(request, name).await;
     let change = Change {
@@ -97,7 +99,8 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     change.offer(request, make).await
 }
 
-/// Encodes the parts for which the form names a subject. `originals` are the key and the value of a copy.
+/// Encodes the key and the value with a schema if the form names a subject for them. `originals` are the key
+/// and the value of the record being copied.
 async fn encode(
     request: &Request,
     registry: Option<&Registry<'_>>,
@@ -121,7 +124,7 @@ fn check_size(bytes: usize, headers: usize) -> Result<()> {
     Ok(())
 }
 
-/// Reads the record at `partition:offset`. Returns its decoded parts and its partition, too.
+/// Reads the record at `partition:offset`. Also returns its decoded key and value, and its partition.
 async fn original(
     request: &Request,
     place: &str,
@@ -141,7 +144,7 @@ async fn original(
     found.await?
 }
 
-/// Replaces the parts of a record that the form has. Returns the value that a typed one has replaced.
+/// Applies the submitted fields to a record. Returns the previous value if the form has replaced it.
 fn edit(request: &Request, record: &mut Record) -> Result<Option<Vec<u8>>> {
     let typed = ["key", "value", "headers"].map(|name| request.text(name).len());
     check_size(typed.iter().sum(), request.text("headers").lines().count())?;
@@ -155,7 +158,7 @@ fn edit(request: &Request, record: &mut Record) -> Result<Option<Vec<u8>>> {
     if request.is_checked("tombstone") {
         record.value = None;
     } else if let Some(value) = request.given("value") {
-        // Browsers send each line break as two characters.
+        // Browsers send each line break as CRLF.
         replaced = record.value.replace(value.replace("\r\n", "\n").into());
     }
     check_size(record.size(), record.headers.len()).map(|()| replaced)
@@ -169,7 +172,7 @@ fn parse_headers(lines: &str) -> Headers {
     lines.lines().filter(|line| !line.trim().is_empty()).take(MAX_HEADERS + 1).map(header).collect()
 }
 
-/// Returns bytes as a text that a browser sends back unchanged.
+/// Returns the bytes as text if they survive a round trip through a form unchanged.
 fn editable(bytes: &[u8]) -> Option<&str> {
     as_text(bytes, false).filter(|text| text.len() <= MAX_EDITED && !text.contains('\r'))
 }
@@ -183,7 +186,8 @@ fn editable_headers(headers: &Headers) -> Option<String> {
         .filter(|text| text.len() <= MAX_EDITED && parse_headers(text) == *headers)
 }
 
-/// Returns the inputs. A part that an input would change gets none.
+/// Returns the form's inputs. A key, value or header list that would not survive a round trip through the
+/// form gets no input.
 fn fields(request: &Request, topic: &str, original: &Record, firsts: &[First; 2]) -> Markup {
     let is_line = |key: &&str| !key.is_empty() && !key.contains('\n');
     let key = original.key.as_deref().map_or(Some(""), |key| editable(key).filter(is_line));
@@ -214,12 +218,12 @@ fn fields(request: &Request, topic: &str, original: &Record, firsts: &[First; 2]
         (schema(Part::Value, value))
         (html::check_box_with("No value: a tombstone, which deletes the key in a compacted topic", "tombstone", is_tombstone))
         (input("Headers", "headers", editable_headers(&original.headers).as_deref(), 2, "name: value"))
-        (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as Java's clients do. The command always does that."))
+        (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as the Java client does. The command always does that."))
         @if request.given("copy").is_some() { p.hint { "With its old topic and key, a copy stays in its partition." } }
     }
 }
 
-/// True unless the topic is known to keep the earlier records of a key.
+/// True unless the topic is known not to be compacted.
 async fn may_compact(request: &Request, topic: &str) -> bool {
     let configs = request.client().configs(&[Resource::new(ConfigScope::Topic, topic)], false).await;
     let configs = configs.unwrap_or_default();
@@ -282,6 +286,6 @@ async fn send(request: &Request, name: &str, partition: Option<i32>, record: &Re
     batch.append(request.now(), record.key.as_deref(), record.value.as_deref(), &headers);
     let at = TopicPartition::new(name, index);
     let options = ProduceOptions { acks_all: true, timeout_ms: TIMEOUT_MS, topic_id: None };
-    // A second attempt could write the record twice.
+    // There is no retry, because it could write the record twice.
     Ok(request.client().produce(leader, &at, batch.build(), options, CALL_TIMEOUT).await?)
 }

@@ -1,4 +1,4 @@
-//! Lists of records: pages, searches, and the live tail.
+//! Lists the records of a topic: paging, search, and the live tail.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,9 +23,9 @@ const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "Key", "Value
 
 /// The chosen partitions of a topic.
 pub(super) struct Chosen<'a> {
-    /// Each partition with the offsets that it has.
+    /// Each partition with its offset range.
     spans: BTreeMap<i32, (Source<'a>, Range<i64>)>,
-    /// The leaders of all chosen partitions, also of those without an answer.
+    /// The leaders of all selected partitions, including those that did not respond.
     leaders: cluster::Leaders,
 }
 
@@ -60,8 +60,7 @@ pub(super) async fn choose<'a>(request: &'a Request, decoder: Option<&'a Decoder
     Ok(Chosen { spans: spans.collect_tree(), leaders })
 }
 
-/// Writes the offsets that are left of each partition, as `partition.start.end`, for the link to the next
-/// page.
+/// Encodes the unread offsets of each partition as `partition.start.end`, for the link to the next page.
 pub(super) fn write_cursor(left: impl Iterator<Item = (i32, Range<i64>)>) -> String {
     left.map(|(partition, Range { start, end })| format!("{partition}.{start}.{end}"))
         .collect::<Vec<_>>()
@@ -176,7 +175,7 @@ async fn results(request: &Request) -> Result<Markup> {
         false => records::browse(request, &mut readers, &wanted).await,
     };
     let faults = faults(&chosen, &readers, decoder.as_ref())?;
-    // Partitions that cannot be read now stay in the cursor, behind the others.
+    // Partitions that cannot be read right now stay in the cursor, but move to its end.
     readers.retain(|reader| !reader.left().is_empty());
     readers.shared_sort_by_key(|reader| reader.fault.is_some());
     let cursor =

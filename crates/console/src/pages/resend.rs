@@ -1,4 +1,4 @@
-//! Counts the dead letters of a queue, and sends them again.
+//! Counts the dead letters of a share group, and resends or discards them.
 
 use maud::{Markup, html};
 use ottla_client::dead_letters::{Access, Choice, Count, DeadLetters, Origin, Outcome, ResendError};
@@ -12,11 +12,11 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Bytes of dead letters that a page counts. Beyond them, it says "at least".
+/// Maximum bytes of dead letters that a page reads to count them. If there are more, it says "at least".
 const COUNTED_BYTES: usize = 8 << 20;
-/// Longest time of a count in milliseconds.
+/// Time limit for counting, in milliseconds.
 const COUNT_MS: i64 = 3000;
-/// Time in milliseconds after which a run ends, so that its page comes before the connection's timeout.
+/// Time limit for resending, in milliseconds, so that the response is sent before the connection times out.
 const SEND_MS: i64 = 15_000;
 /// Number of dead letters that the form lists.
 const LISTED: usize = 20;
@@ -46,7 +46,8 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let only = if picked.is_empty() { typed.to_owned() } else { picked.join(",") };
     let choice = choice(request, &group, &only)?;
     let Survey { topic, ends, count, rows } = survey(request, choice.clone()).await?;
-    // The producer of any topic can name any group in its headers.
+    // Any producer can name any group in a record's headers, so the record only counts if it is in that
+    // group's dead letter topic.
     if request.or("topic", &topic) != topic {
         let text = format!("The dead letters of group {group} are in {topic}, so this record may be forged.");
         return Err(PageError::invalid(text + " If you trust it, write a copy."));
@@ -71,7 +72,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     };
     let which = format!("of group {group} from {topic}{}{only}", if only.is_empty() { "" } else { " at " });
     let make = async {
-        // After a second click, the second run must see the progress of the first.
+        // Runs are serialized, so that after a double click the second run sees the progress of the first.
         let _turn = request.shared.resends.lock().await;
         let stops = stops_after(request, SEND_MS);
         let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
@@ -86,7 +87,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     change.offer_and_tell(request, make).await
 }
 
-/// Reads the form. Its hidden `ends` keep out the dead letters that came after the user has seen it.
+/// Parses the form. Its hidden field `ends` excludes dead letters that arrived after the user saw the form.
 fn choice(request: &Request, group: &str, only: &str) -> Result<Choice> {
     let only = if only.is_empty() { Ok(Default::default()) } else { only.parse() };
     Ok(Choice {
@@ -116,7 +117,8 @@ fn button(discards: bool) -> &'static str {
     if discards { "Discard" } else { "Send again" }
 }
 
-/// Returns the group and the selection of the link. A record's page links one dead letter.
+/// Returns the group and the selection that the URL specifies. The link on a record's page selects a single
+/// dead letter.
 async fn linked(request: &Request) -> Result<(String, String)> {
     let Some(offset) = request.number("offset")? else {
         return Ok((request.text("group").into(), String::new()));
@@ -125,7 +127,7 @@ async fn linked(request: &Request) -> Result<(String, String)> {
     let group = source.at(offset, |record| Origin::of(record).map(|origin| origin.group.to_owned())).await?;
     let group = group.filter(|group| !group.is_empty());
     let group =
-        group.ok_or_else(|| PageError::invalid("This record is no dead letter of a group. Write a copy."))?;
+        group.ok_or_else(|| PageError::invalid("This record is not a group's dead letter. Write a copy."))?;
     Ok((group, format!("{}:{offset}", source.partition)))
 }
 
@@ -141,7 +143,8 @@ struct Row {
     partition: i32,
     offset: i64,
     target: String,
-    /// The key and the value, or else the offset that has them in the target.
+    /// The key and the value or, if the dead letter has no copy of them, the record's offset in the target
+    /// partition.
     content: Result<[Preview; 2], i64>,
     has_schema: bool,
 }
@@ -171,7 +174,8 @@ async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
     Ok(Survey { topic: letters.topic().into(), ends, count, rows })
 }
 
-/// Reads the rows with schemas again, because a count cannot wait for the registry. Late rows stay bytes.
+/// Reads the rows that have schemas again to decode them, because counting cannot wait for the registry. Rows
+/// that are not reached in time are shown as raw bytes.
 async fn decode(request: &Request, topic: &str, rows: &mut [Row]) {
     let stops = stops_after(request, COUNT_MS);
     for row in rows.iter_mut().filter(|row| row.has_schema && row.content.is_ok()) {
@@ -225,7 +229,7 @@ fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
         @else {
             @if !count.by_topic.is_empty() {
                 "This writes " @if !count.is_complete { "at least " } (html::list(targets)) ", with keys and headers. "
-                "All groups there get them once more, behind the newer records of their keys. "
+                "All groups there receive them again, after the newer records of their keys. "
             }
             @if count.unfit > 0 { "Too large, or for topics that the group does not read: " (html::number(count.unfit)) "." }
         }
@@ -233,7 +237,7 @@ fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
     html::harm(&text)
 }
 
-/// Returns the notice for a run. The page of the queue then counts the dead letters that are left.
+/// Returns the notice that summarizes a run. The group's page then shows how many dead letters are left.
 fn tell(outcome: Outcome, which: &str, again: bool) -> Result<String> {
     let Outcome { sent, left, obstacles, rest, may_repeat, error } = outcome;
     let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));

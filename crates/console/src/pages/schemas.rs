@@ -35,7 +35,7 @@ pub(super) fn schema_link(id: SchemaId, part: Part, topic: &str) -> Markup {
     html! { a href=(url) { "Schema " (id) } }
 }
 
-/// Leads from an id or a GUID to a version with that schema.
+/// Redirects from a schema id or GUID to a version with that schema.
 pub(crate) async fn find(request: &Request) -> Result<Reply> {
     let text = request.text("id").trim();
     let id = text.parse().ok().map(SchemaId::Id).or_else(|| parse_guid(text));
@@ -45,7 +45,7 @@ pub(crate) async fn find(request: &Request) -> Result<Reply> {
     Ok(Reply::to(subject_url(&subject, Some(version))))
 }
 
-/// Returns the topic whose keys or values a subject describes by its name.
+/// Returns the topic that a subject belongs to, judging by the subject's name.
 fn topic_in(subject: &str) -> Option<String> {
     Some(topic_of(split_subject(subject).1).into_owned()).filter(|topic| !topic.contains(':'))
 }
@@ -78,13 +78,13 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     Reply::page("Schemas", body)
 }
 
-/// Shows the subjects that the strategies by topic give to a topic, in all contexts.
+/// Shows the subjects that belong to a topic under the topic-based naming strategies, in all contexts.
 pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
     let topic = request.text("topic");
     let prefix = format!("{topic}-");
     let mut names = registry.subjects(Some(&format!(":*:{prefix}"))).await?;
-    // A registry without contexts takes the star as a part of the name.
+    // A registry without contexts treats the `*` as a part of the name.
     if names.is_empty() {
         names = registry.subjects(Some(&prefix)).await?;
     }

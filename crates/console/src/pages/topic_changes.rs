@@ -67,7 +67,7 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
         .await
 }
 
-/// Reads one setting from each line. Returns the values without units.
+/// Parses one `key=value` setting per line, and converts values with units to plain numbers.
 fn settings(text: &str) -> Result<Vec<(&str, String)>> {
     let mut settings = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -116,7 +116,8 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
         .await
 }
 
-/// Returns the share of hashes whose remainder differs between both numbers of partitions.
+/// Returns the percentage of key hashes that map to a different partition when the partition count changes
+/// from `old` to `new`.
 fn moved_percent(old: usize, new: usize) -> usize {
     let common = (1..=old).rfind(|it| old.is_multiple_of(*it) && new.is_multiple_of(*it)).unwrap_or(1);
     100 - 100 * common / new
@@ -192,8 +193,8 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
         title: format!("Delete {name}"),
         action: "Delete topic",
         fields: html! {
-            p { "The topic goes with its " (count(topic.partitions.len(), "partition")) ", its settings, and the offsets of its groups." }
-            p { "Only tiered records can come back, with " code { "ottla remote undelete" } ". The bucket keeps them for " code { "ottla.remote.delete.grace.ms" } "." }
+            p { "This deletes the topic with its " (count(topic.partitions.len(), "partition")) ", its settings, and the offsets of its groups." }
+            p { "Only tiered records can be restored, with " code { "ottla remote undelete" } ". The bucket keeps them for " code { "ottla.remote.delete.grace.ms" } "." }
         },
         preview: loss(request, &topic).await?,
         command: request.command("kafka-topics", &["--delete", "--topic", &pattern(name)]),

@@ -1,4 +1,4 @@
-//! The list of topics, and the partitions and groups of one.
+//! The list of topics, and the pages with the partitions and groups of one topic.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ use crate::{
     units,
 };
 
-/// Adds up the reports about each topic.
+/// Sums up the sizes and rates that the brokers report for each topic.
 fn uses(reports: &Answers<Report>) -> HashMap<&str, TopicUse> {
     let mut uses: HashMap<&str, TopicUse> = HashMap::new();
     for topic in reports.all().flat_map(|report| &report.topics) {
@@ -136,9 +136,9 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     );
     let reports = reports?;
     let used = uses(&reports).remove(name);
-    // Without an active controller, the metadata still has dead brokers as leaders and in sync.
+    // Without an active controller, the metadata still lists dead brokers as leaders and in-sync replicas.
     let runs = |id| reports.by_node.contains_key(id);
-    // Moves need the same permission as the sizes.
+    // Reassignments are only shown to users who have the permission to see the sizes.
     let image = (!reports.denies(part::TOPICS)).then(|| request.shared.parts.image.get());
     let is_new = |index, id| {
         let known = image.as_ref().and_then(|image| image.partition(name, index));
@@ -184,7 +184,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     Reply::page(name, html! { (head(request, name)) (html::live(&live)) })
 }
 
-/// Says which records a topic keeps.
+/// Describes a topic's retention and compaction settings in a sentence.
 fn retention(config: &Config) -> String {
     let has = |policy| config.value("cleanup.policy").is_some_and(|all| all.contains(policy));
     let limit = |key| units::with_unit(key, config.value(key)?);

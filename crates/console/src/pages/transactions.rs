@@ -16,11 +16,11 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-/// Milliseconds without a write after which a transaction may hang. `kafka-transactions` has the same
-/// default.
+/// Milliseconds without a write after which a transaction is suspected of hanging. `kafka-transactions` has
+/// the same default.
 const HANGING_MS: i64 = 15 * 60_000;
 
-const NO_ANSWER: &str = "A coordinator does not answer, so the transaction may not hang. Try again later.";
+const NO_ANSWER: &str = "A coordinator does not answer, so the transaction may not be hanging. Retry later.";
 
 async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
@@ -35,9 +35,9 @@ async fn hanging(request: &Request, at: &TopicPartition) -> Result<Vec<OpenTrans
     let producers = client.producers(std::slice::from_ref(at), None).await?.into_iter().flat_map(|it| it.1);
     let old = producers.filter(|it| is_overdue(it, request.now(), HANGING_MS));
     let mut old = old.map(|it| (at.clone(), it)).collect();
-    // ACLs may hide a transactional id from the user, or from the node.
+    // ACLs may hide a transactional id from the user or from the node, so the check runs as both.
     drop_known(client, &mut old).await?;
-    // The node's error may name such an id.
+    // An error of the node's client is not shown, because it may name an id that the user may not see.
     drop_known(&request.client_of_node(), &mut old).await.map_err(|_| PageError::busy(NO_ANSWER))?;
     Ok(old)
 }
@@ -92,7 +92,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 
 /// Returns a warning for each hanging transaction in these partitions.
 async fn all_hanging(request: &Request, undecided: Vec<TopicPartition>) -> Markup {
-    // One request finds the few partitions that are worth a closer look.
+    // A single request narrows the search to the few partitions that have an old open transaction.
     let producers = if undecided.is_empty() {
         Ok(Vec::new())
     } else {
@@ -148,7 +148,7 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
     ];
     let change = Change {
         title: format!("Abort the hanging transaction in {at}"),
-        fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and go on behind them." } },
+        fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and continue after them." } },
         command: request.command("kafka-transactions", &place),
         confirm: Some(at.to_string()),
         done: format!("Aborted the transaction at offset {start} of {at}."),

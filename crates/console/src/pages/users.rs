@@ -1,4 +1,4 @@
-//! Users with passwords for SCRAM (KIP-554).
+//! Pages that manage SCRAM users and their passwords (KIP-554).
 
 use maud::html;
 use ottla_client::{Client, text};
@@ -116,7 +116,7 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
     let change = Change {
         title: format!("Delete the user {user}"),
         action: "Delete user",
-        fields: html! { p { "The user can no longer log in with " (name) ". Open connections, sessions and ACLs stay." } },
+        fields: html! { p { "The user can no longer authenticate with " (name) ". Open connections, sessions and ACLs stay." } },
         command: request.command("kafka-configs", &["--alter", "--user", user, "--delete-config", name]),
         confirm: Some(user.into()),
         done: format!("Deleted the password of the user {user} for {name}."),

@@ -1,7 +1,7 @@
-//! Decodes the keys and values that name a schema (ADR 0078).
+//! Decodes keys and values that carry a schema id (ADR 0078).
 //!
-//! A read must not wait while it holds a batch. So it ends at a record with an unknown schema, lets the
-//! decoder load that schema, and begins there again.
+//! A read must not wait for the registry while it holds a batch in memory. It therefore stops at a record
+//! with an unknown schema, lets the decoder load that schema, and resumes at the same record.
 
 use std::{cell::RefCell, collections::BTreeMap, hash::BuildHasher as _, sync::Arc};
 
@@ -18,14 +18,16 @@ use crate::{
     request::Request,
 };
 
-/// Maximum number of failed lookups of a page, for keys and for values. Further unknown ids stay bytes.
+/// Maximum number of failed lookups per page, counted separately for keys and values. After that, data with
+/// unknown ids is shown as raw bytes.
 ///
-/// Binary data can look as if each record had another id.
+/// The limit is needed because arbitrary binary data can look as if every record had a different id.
 const MAX_FAILURES: usize = 20;
-/// Bytes of a window that one microsecond of decoding counts. A tiny record can need much work.
+/// Bytes charged to a read window for each microsecond of decoding, because a tiny record can be expensive to
+/// decode.
 const BYTES_PER_MICROSECOND: usize = 128;
 
-const CROWDED: &str = "Other schemas use the console's memory. Try again.";
+const CROWDED: &str = "The console's schema cache is full. Try again.";
 
 /// The key or the value of a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +43,7 @@ impl Part {
         ["key", "value"][self as usize]
     }
 
-    /// Returns the name of the header that may have the schema's id.
+    /// Returns the name of the header that may contain the schema id.
     pub(crate) fn header(self) -> &'static [u8] {
         [KEY_HEADER, VALUE_HEADER][self as usize]
     }
@@ -55,7 +57,8 @@ impl Part {
         [record.key, record.value][self as usize]
     }
 
-    /// Returns this part if it names a schema. Ids begin at 1, so a small binary number names none.
+    /// Splits this key or value into schema id and payload, if it has an id. Ids start at 1, so a small
+    /// binary number is not mistaken for one.
     pub(crate) fn envelope<'r>(self, record: &RecordView<'r>) -> Option<Envelope<'r>> {
         let data = self.of(record)?;
         let header = record.headers.filter(|it| it.key == self.header()).last().and_then(|it| it.value);
@@ -66,26 +69,26 @@ impl Part {
 /// A key or value as JSON.
 pub(crate) struct Decoded {
     pub json: String,
-    /// The name of Protobuf's message.
+    /// The name of the Protobuf message.
     pub message: Option<String>,
 }
 
-/// The ids of a record's key and value, if they must be looked up.
+/// The schema ids of a record's key and value that still have to be looked up.
 pub(super) type Unknown = [Option<SchemaId>; 2];
 
-/// Decodes records of one topic. It must run on the thread for records.
+/// Decodes the records of one topic. It must run on the record thread.
 pub(crate) struct Decoder<'a> {
     request: &'a Request,
     topic: &'a str,
     pub registry: Registry<'a>,
     began: Instant,
-    /// The first parts of the keys in the cache.
+    /// The first components of the cache keys, for record keys and for record values.
     scopes: [u64; 2],
-    /// The reasons of the failed lookups for keys, and for values.
+    /// The error of each failed lookup, for keys and for values.
     failed: RefCell<[BTreeMap<SchemaId, String>; 2]>,
-    /// The first reason why a key, and a value, was not decoded.
+    /// The first decoding error, for keys and for values.
     faults: RefCell<[Option<String>; 2]>,
-    /// The partitions of a page mostly lack the same schema.
+    /// Serializes lookups, because the partitions of a page usually need the same schema.
     turn: Mutex<()>,
 }
 
@@ -111,7 +114,8 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    /// Returns a schema, or the reason why this page gets none. `None` if it must be looked up.
+    /// Returns a cached schema, or the reason why this page cannot get it. Returns `None` if it has to be
+    /// looked up.
     fn schema(&self, part: Part, id: SchemaId) -> Option<Result<Arc<Schema>, String>> {
         let key = (self.scopes[part as usize], id);
         let cache = self.request.shared.schemas.lock();
@@ -123,7 +127,7 @@ impl<'a> Decoder<'a> {
             Some(reason) => reason.clone(),
             None if cache.is_silent(self.began) => "The schema registry does not answer in time.".into(),
             None if failed.len() >= MAX_FAILURES => {
-                format!("{MAX_FAILURES} lookups have failed, so this page makes no more. Open the record.")
+                format!("{MAX_FAILURES} schema lookups have failed, so this page stopped. Open the record.")
             }
             None => return None,
         }))
@@ -135,7 +139,8 @@ impl<'a> Decoder<'a> {
         Some(Part::BOTH.map(unknown)).filter(|ids| ids.iter().any(Option::is_some))
     }
 
-    /// Looks schemas up. The value comes first, because a binary key may only look as if it had an id.
+    /// Loads schemas from the registry. The value's comes first, because a binary key may only appear to have
+    /// an id.
     pub(super) async fn load(&self, ids: Unknown) {
         let _turn = self.turn.lock().await;
         for part in [Part::Value, Part::Key] {
@@ -157,7 +162,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Returns a part as JSON, or the reason why it stays bytes.
+    /// Decodes a key or value to JSON, or returns the reason why that failed.
     pub(crate) fn decode(&self, part: Part, data: &Envelope<'_>) -> Result<Decoded, String> {
         let schema = self.schema(part, data.id).unwrap_or_else(|| Err(CROWDED.into()));
         let decoded = schema.and_then(|schema| {
@@ -166,7 +171,7 @@ impl<'a> Decoder<'a> {
                 return Err(format!("The console decodes up to {}. Use a client.", html::size(limit as u64)));
             }
             let decoded = schema.decode(data, limit);
-            decoded.map_err(|why| format!("The bytes do not fit the schema {}. {why}", id_text(data.id)))
+            decoded.map_err(|why| format!("The bytes do not match the schema {}. {why}", id_text(data.id)))
         });
         if let Err(reason) = &decoded {
             self.faults.borrow_mut()[part as usize].get_or_insert_with(|| reason.clone());
@@ -174,18 +179,18 @@ impl<'a> Decoder<'a> {
         decoded.map(|(json, message)| Decoded { json: without_controls(json), message })
     }
 
-    /// Returns the parts of which one was not decoded, each with the first reason.
+    /// Returns the first decoding error for keys and the first for values, if there were any.
     pub(crate) fn faults(&self) -> Vec<(Part, String)> {
         let faults = Part::BOTH.into_iter().zip(self.faults.borrow().clone());
         faults.filter_map(|(part, reason)| Some((part, reason?))).collect()
     }
 }
 
-/// The key and the value of a record as JSON, as far as they are decoded.
+/// The key and the value of a record as JSON, if they could be decoded.
 #[derive(Default)]
 pub(crate) struct Texts {
     pub json: [Option<String>; 2],
-    /// The work for them, in bytes.
+    /// The time spent on decoding, converted to bytes with [`BYTES_PER_MICROSECOND`].
     pub bytes: usize,
 }
 
@@ -197,7 +202,7 @@ impl Texts {
         Self { json, bytes: start.elapsed().as_micros() as usize * BYTES_PER_MICROSECOND }
     }
 
-    /// Returns the JSON of a part, or else its bytes.
+    /// Returns the JSON of the key or value, or its raw bytes if it was not decoded.
     pub(crate) fn or_bytes<'r>(&'r self, part: Part, record: &RecordView<'r>) -> Option<&'r [u8]> {
         self.json[part as usize].as_deref().map(str::as_bytes).or(part.of(record))
     }
@@ -208,8 +213,8 @@ impl Texts {
     }
 }
 
-/// Escapes the control characters that JSON allows in strings. Avro's bytes have them, and pages show no such
-/// text. Line breaks can only be between tokens, and become spaces.
+/// Escapes the control characters that JSON allows in strings. Avro `bytes` fields contain them, and pages
+/// would treat such text as binary. Line breaks can only occur between tokens, and become spaces.
 fn without_controls(json: String) -> String {
     if !json.contains(char::is_control) {
         return json;

@@ -17,13 +17,15 @@ use crate::{
 const MIN_BYTES: i64 = 16 << 10;
 /// Largest size of a fetch in bytes. A larger batch still comes whole.
 const MAX_BYTES: i64 = 1 << 20;
-/// Decompressed bytes before a wanted record in its batch. Beyond them the read fails, because others wait.
+/// Maximum decompressed bytes that may precede a requested record in its batch. Beyond that the read fails,
+/// because it would hold up other pages.
 const MAX_EARLIER_BYTES: usize = 256 << 20;
-/// Bytes that each record counts besides its own, so that tiny records reach the limits, too.
+/// Overhead in bytes charged for each record, so that tiny records also reach the limits.
 const RECORD_COST: usize = 32;
 /// Longest wait for records that must come from the bucket, in milliseconds.
 const REMOTE_WAIT_MS: i32 = 2500;
-/// Number of attempts to have both schemas of a record in the cache. Afterwards, the record stays bytes.
+/// Number of attempts to get both schemas of a record into the cache. After that, the record is shown as raw
+/// bytes.
 const MAX_LOADS: usize = 4;
 
 /// The outcome of a record's transaction.
@@ -32,7 +34,7 @@ pub(crate) enum Fate {
     /// The record is committed, or belongs to no transaction.
     Committed,
     Aborted,
-    /// This or an earlier transaction is open, so the leader does not tell the outcome.
+    /// This or an earlier transaction is still open, so the leader does not report the outcome.
     Undecided,
 }
 
@@ -43,18 +45,19 @@ pub(crate) struct Source<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub leader: NodeId,
-    /// Loads the schemas of each record before it is passed. `None` if the page decodes nothing.
+    /// Loads the schemas of each record before it is passed to the caller. `None` if the page decodes
+    /// nothing.
     pub decoder: Option<&'a Decoder<'a>>,
 }
 
-/// An offset with a record.
+/// A record as a read passes it to its caller.
 pub(crate) struct Item<'a> {
     pub offset: i64,
     pub timestamp: i64,
-    /// The work that this record has taken, in bytes.
+    /// The cost of reading this record, in bytes.
     pub bytes: usize,
     pub fate: Fate,
-    /// `None` if the record or its batch is too large. Its fate is unknown then.
+    /// `None` if the record or its batch is too large, in which case `fate` is meaningless.
     pub record: Option<RecordView<'a>>,
 }
 
@@ -66,13 +69,15 @@ impl Item<'_> {
 
 type Each<'a> = dyn FnMut(&Item<'_>) -> bool + 'a;
 
-/// All functions but `previews` must run on the thread for records.
+/// All methods except `previews` must run on the record thread.
 impl Source<'_> {
     /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
     ///
-    /// The read also ends before the second record that needs a lookup, so the caller can watch its time.
+    /// The read also ends before the second record that needs a schema lookup, so that the caller can check
+    /// its deadline.
     pub(crate) async fn each(&self, offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
-        // The high watermark of a new leader can be below the end that its predecessor has told (KIP-207).
+        // A new leader's high watermark can be below the end offset that the previous leader reported
+        // (KIP-207).
         self.scan(offsets, each).await?.ok_or_else(|| PageError::busy("The leader has changed. Try again."))
     }
 
@@ -131,7 +136,7 @@ impl Source<'_> {
         Ok(Some(offsets.start.min(offsets.end)))
     }
 
-    /// Returns the key and the value at an offset as lists show them, for a page on any thread.
+    /// Returns previews of the key and the value at an offset. It can be called from any thread.
     pub(crate) async fn previews(&self, offset: i64) -> Result<[Preview; 2]> {
         let Self { request, partition, leader, .. } = *self;
         let topic = self.topic.to_owned();
@@ -143,14 +148,14 @@ impl Source<'_> {
         request.with_records(read).await
     }
 
-    /// Returns the first record from an offset on, as `read` converts it.
+    /// Returns the first record at or after `from`, converted by `read`.
     pub(crate) async fn next<T>(
         &self,
         from: i64,
         read: impl Fn(&RecordView<'_>, Fate) -> T,
     ) -> Result<Option<T>> {
         let near = from.saturating_add(4);
-        // Markers and compaction leave gaps.
+        // Try a small range first, then the rest, because transaction markers and compaction leave gaps.
         for offsets in [from..near, near..i64::MAX] {
             let mut found = None;
             let mut each = |item: &Item<'_>| {
@@ -167,7 +172,7 @@ impl Source<'_> {
         Ok(None)
     }
 
-    /// Returns the record with exactly this offset, as `read` converts it.
+    /// Returns the record with exactly this offset, converted by `read`.
     pub(crate) async fn at<T>(&self, offset: i64, read: impl Fn(&RecordView<'_>) -> T) -> Result<T> {
         let found = self.next(offset, |record, _| (record.offset == offset).then(|| read(record))).await?;
         found
@@ -185,7 +190,8 @@ impl Source<'_> {
         ))
     }
 
-    /// Passes the records of a response, and moves the start of `offsets`. False if `each` ends the read.
+    /// Passes the records of a response to `each`, and advances the start of `offsets`. Returns false if
+    /// `each` ends the read.
     fn pass(&self, data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool> {
         let mut earlier = 0;
         let mut pass = |found: Found<'_>| match found {
@@ -221,7 +227,7 @@ impl Source<'_> {
             _ if self.request.is_abandoned() => Err(PageError::busy("The connection has ended.")),
             _ if earlier > MAX_EARLIER_BYTES => Err(self.too_large(offsets.start)),
             Ok(goes_on) => {
-                // The record that ends a read was used, too.
+                // The record at which `each` ended the read has been consumed too.
                 offsets.start += i64::from(!goes_on);
                 Ok(goes_on)
             }
@@ -232,7 +238,8 @@ impl Source<'_> {
         }
     }
 
-    /// Fetches committed records if there are any, because only such a response lists aborted transactions.
+    /// Fetches with `read_committed` if there are committed records, because only such a response lists
+    /// aborted transactions.
     async fn records(&self, offset: i64, bytes: i32) -> Result<PartitionData, Error> {
         let data = self.fetch(offset, bytes, true, 0).await?;
         if offset >= data.high_watermark || data.records.as_ref().is_some_and(|records| !records.is_empty()) {

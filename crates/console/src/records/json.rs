@@ -1,12 +1,13 @@
-//! Reads JSON token by token. A tree would take many times the memory, and would lose digits and order.
+//! A JSON tokenizer. Parsing into a tree would take many times the memory, and would lose the exact digits of
+//! numbers and the order of fields.
 
 use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
-/// The characters between values.
+/// JSON's structural characters.
 pub(super) const MARKS: &[u8] = b"{}[],:";
-/// The start of a line with the deepest indentation, which is 16 levels.
+/// A line break followed by the maximum indentation, which is 16 levels.
 const DEEPEST_LINE: &str = "\n                                ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub(super) fn is_likely(bytes: &[u8]) -> bool {
     matches!(bytes.trim_ascii_start().first(), Some(b'{' | b'['))
 }
 
-/// Splits any text, also JSON that is cut or malformed.
+/// Splits text into tokens. It accepts any input, including truncated or malformed JSON.
 pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (Kind, &str)> {
     std::iter::from_fn(move || {
         let bytes = rest.as_bytes();
@@ -55,7 +56,8 @@ pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (Kind, &str)> {
     })
 }
 
-/// Splits JSON, and puts each member on an indented line. Names keep their order, and numbers their digits.
+/// Splits JSON into tokens, and adds whitespace that puts each member on an indented line. Fields keep their
+/// order, and numbers their digits.
 pub(super) fn indented_tokens(text: &str) -> impl Iterator<Item = (Kind, &str)> {
     let mut depth = 0usize;
     let mut last = "";
@@ -87,7 +89,7 @@ pub(super) fn string_length(bytes: &[u8]) -> usize {
     bytes.len()
 }
 
-/// Returns the text that a string stands for.
+/// Returns the unescaped contents of a string token.
 pub(super) fn unquoted(token: &str) -> Option<Cow<'_, str>> {
     match token.contains('\\') {
         true => serde_json::from_str(token).ok().map(Cow::Owned),
@@ -95,10 +97,11 @@ pub(super) fn unquoted(token: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// True if a field at a path such as `order.items.price` passes the test. An array stands for its elements.
+/// True if a field at a path such as `order.items.price` passes the test. If the path crosses an array, any
+/// element may match.
 pub(super) fn any_field(text: &str, path: &str, test: impl Fn(Kind, &str) -> bool) -> bool {
     let mut depth = 0usize;
-    // The rest of the path after each enclosing name that has matched.
+    // For each enclosing field name that has matched, the remainder of the path.
     let mut rests = vec![path];
     for (kind, token) in tokens(text) {
         match (kind, token) {

@@ -1,4 +1,5 @@
-//! Keys and values as text, JSON and hex. Limits count the printed bytes, because markup inflates.
+//! Renders keys and values as text, JSON or hex. The limits apply to the generated HTML, because markup and
+//! escaping make it much larger than the data.
 
 use std::fmt::Write as _;
 
@@ -8,7 +9,7 @@ use super::json::{self, Kind};
 
 /// Bytes of a key or value that a list shows.
 const PREVIEW_BYTES: usize = 160;
-/// The same limit for binary bytes.
+/// The same limit for binary data.
 const PREVIEW_BINARY: usize = 64;
 /// Bytes of a key, value or header that a record's page shows. The rest is only in the download.
 const MAX_SHOWN: usize = 128 << 10;
@@ -44,7 +45,8 @@ impl Render for Preview {
     }
 }
 
-/// Returns bytes as text, unless they are binary. If they were cut, half a character may be at their end.
+/// Returns the bytes as text, unless they are binary. If they were truncated (`is_cut`), a partial character
+/// at the end is ignored.
 pub(crate) fn as_text(bytes: &[u8], is_cut: bool) -> Option<&str> {
     let text = match str::from_utf8(bytes) {
         Err(error) if is_cut && error.error_len().is_none() => {
@@ -55,7 +57,7 @@ pub(crate) fn as_text(bytes: &[u8], is_cut: bool) -> Option<&str> {
     (!text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace())).then_some(text)
 }
 
-/// Returns JSON with each member on a line, and any other text unchanged. It ends after `room` bytes.
+/// Pretty-prints JSON, and returns any other text unchanged. The result is truncated after `room` bytes.
 pub(crate) fn indented(text: &str, room: usize) -> String {
     let mut out = String::new();
     let mut add = |piece: &str| {
@@ -70,7 +72,7 @@ pub(crate) fn indented(text: &str, room: usize) -> String {
     out
 }
 
-/// A key, value or header on a record's page.
+/// A key, value or header, rendered for a record's page.
 pub(crate) struct Shown {
     pub format: &'static str,
     pub content: Markup,
@@ -78,7 +80,8 @@ pub(crate) struct Shown {
 }
 
 impl Shown {
-    /// Prints about `room` bytes at most. Chooses the format, unless `wanted` is `text` or `hex`.
+    /// Renders at most about `room` bytes of HTML. The format is detected automatically, unless `wanted` is
+    /// `text` or `hex`.
     pub(crate) fn of(all: &[u8], wanted: &str, room: usize) -> Self {
         let bytes = &all[..all.len().min(MAX_SHOWN)];
         let is_long = all.len() > MAX_SHOWN;
@@ -98,7 +101,7 @@ impl Shown {
     }
 }
 
-/// Writes escaped text until its room is used.
+/// Writes escaped text until its size limit is reached.
 struct Printer {
     html: String,
     room: usize,
@@ -119,7 +122,8 @@ impl Printer {
         }
     }
 
-    /// Writes a token with its colour. Tags without attributes leave more room for the record.
+    /// Writes a token with syntax highlighting. Short tags without attributes leave more of the size limit
+    /// for the record.
     fn token(&mut self, kind: Kind, token: &str) {
         let tag = match kind {
             Kind::Mark | Kind::Space => return self.text(token),

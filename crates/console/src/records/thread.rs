@@ -1,6 +1,6 @@
-//! The one thread that looks into records (ADR 0066).
+//! The record thread, on which the console does all its reading of records (ADR 0066).
 //!
-//! So one batch is decompressed at a time, on one processor.
+//! Using a single thread ensures that only one batch is decompressed at a time, and only one CPU is used.
 
 use crate::request::{PageError, Request, Result};
 
@@ -9,7 +9,7 @@ fn no_thread() -> PageError {
 }
 
 impl Request {
-    /// Runs work on the thread for records. The work ends when this future is dropped.
+    /// Runs `work` on the record thread. Dropping this future cancels it.
     pub(crate) async fn with_records<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(&Self) -> Result<T> + Send + 'static,

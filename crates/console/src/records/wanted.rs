@@ -1,4 +1,4 @@
-//! Decides which records a search, a tail or an export wants.
+//! The filter that selects records for a search, a live tail or an export.
 
 use std::cmp::Ordering;
 
@@ -11,15 +11,16 @@ use super::{
 };
 use crate::request::{PageError, Request, Result};
 
-/// Maximum number of conditions in a filter. Each reads the value once, so more are refused.
+/// Maximum number of conditions in a filter, because each one scans the whole value.
 const MAX_CONDITIONS: usize = 8;
-/// An operator stands before those that it begins with.
+/// The comparison operators. Longer ones come before their prefixes, so that the first match is the right
+/// one.
 const OPERATORS: [&str; 8] = ["==", "!=", "<=", ">=", "=", "<", ">", "~"];
 
 pub(crate) struct Wanted {
-    /// The text of the search, and its bytes if it is hexadecimal.
+    /// The search text and, if it is hexadecimal, the bytes that it stands for.
     needles: Vec<Finder<'static>>,
-    /// The text without its layout, if it may be a piece of JSON.
+    /// The search text without whitespace around JSON punctuation, if it may be a JSON fragment.
     squeezed: Option<Finder<'static>>,
     is_key: bool,
     conditions: Vec<Condition>,
@@ -51,7 +52,7 @@ impl Wanted {
         self.needles.is_empty() && self.conditions.is_empty()
     }
 
-    /// True if the record's bytes or its decoded `texts` are wanted.
+    /// True if the record matches, either in its raw bytes or in its decoded `texts`.
     pub(crate) fn matches(&self, record: &RecordView<'_>, texts: &Texts) -> bool {
         let is_in = |part: Part| {
             self.is_in(part.of(record))
@@ -66,7 +67,7 @@ impl Wanted {
                 || self.has_fields(texts.or_bytes(Part::Value, record).unwrap_or_default()))
     }
 
-    /// A decoded string is also found without its quotation marks.
+    /// Searches decoded JSON. A JSON string also matches without its quotation marks.
     fn is_in_json(&self, text: &str) -> bool {
         self.is_in(Some(text.as_bytes())) || self.is_in(json::unquoted(text).as_deref().map(str::as_bytes))
     }
@@ -88,15 +89,16 @@ impl Wanted {
     }
 }
 
-/// Reads `0x00ff`, as lists show binary keys. Spaces between the digits do not matter.
+/// Parses hex such as `0x00ff`, the form in which lists show binary keys. Spaces between the digits are
+/// ignored.
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digits = text.trim().strip_prefix("0x")?.chars().filter(|c| *c != ' ').map(|c| c.to_digit(16));
     let digits: Vec<u32> = digits.collect::<Option<_>>()?;
     digits.chunks(2).map(|pair| Some((pair[0] * 16 + pair.get(1)?) as u8)).collect()
 }
 
-/// Removes the spaces around the marks of JSON. A copied piece can begin within a string, so strings are no
-/// exception.
+/// Removes the whitespace around JSON punctuation. It does so inside strings too, because a pasted fragment
+/// can begin in the middle of one.
 fn squeeze(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     for piece in bytes.split_inclusive(|byte| MARKS.contains(byte)) {
@@ -132,7 +134,8 @@ fn conditions(filter: &str) -> Option<Vec<Condition>> {
             if is_text { json::string_length(later.as_bytes()) } else { later.split(' ').next()?.len() };
         let value = if is_text { json::unquoted(&later[..length])?.into() } else { later[..length].into() };
         let path = path.trim().trim_start_matches("$.").trim_start_matches('.');
-        // Other languages have indexes and single quotes. Here they would silently match nothing.
+        // Array indexes, single quotes and operators from other query languages are rejected, because they
+        // would silently match nothing.
         let is_foreign = path.contains(['[', '"']) || later.starts_with(['\'', '=', '>', '~']);
         if path.is_empty() || length == 0 || is_foreign || all.len() == MAX_CONDITIONS {
             return None;
@@ -165,7 +168,8 @@ impl Condition {
     }
 }
 
-/// Compares whole numbers exactly, because ids often have more digits than a float.
+/// Compares two numbers. Integers are compared exactly, because ids often have more digits than a float can
+/// hold.
 fn compare_numbers(a: &str, b: &str) -> Option<Ordering> {
     match (a.parse::<i128>(), b.parse::<i128>()) {
         (Ok(a), Ok(b)) => Some(a.cmp(&b)),

@@ -1,4 +1,4 @@
-//! The requests that pages send to the registry, and their answers.
+//! The requests that pages send to the registry, and their responses.
 
 use axum::http::StatusCode;
 use ottla_schema_format::envelope::SchemaId;
@@ -16,14 +16,15 @@ use crate::{
     request::{PageError, Result},
 };
 
-/// Maximum number of a schema's references, also with indirect ones. More are refused.
+/// Maximum number of references of a schema, including indirect ones.
 pub(super) const MAX_REFERENCES: usize = 200;
 /// Number of contexts in which the subjects of a GUID are searched. Further ones are left out.
 const MAX_CONTEXTS: usize = 8;
-/// Bytes of the limit for responses that each text of a list counts. A longer list is refused.
+/// Bytes that each item of a list is charged against the response size limit, which caps the length of a
+/// list.
 const ITEM_BYTES: usize = 16;
 
-/// The use of another subject's version.
+/// A reference to a version of another subject.
 #[derive(Clone, PartialEq, Deserialize, Serialize)]
 pub(crate) struct Reference {
     pub name: String,
@@ -32,7 +33,7 @@ pub(crate) struct Reference {
     pub version: i32,
 }
 
-/// A schema as a registration sends it.
+/// A schema in the form that a registration request contains.
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(crate) struct Draft {
     #[serde(rename = "schemaType")]
@@ -63,7 +64,7 @@ impl Draft {
     }
 }
 
-/// The place of a stored schema. A lookup by id in an older registry has none of these values.
+/// The identifiers of a stored schema. An older registry returns none of them for a lookup by id.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Place {
@@ -80,14 +81,14 @@ pub(crate) struct Version {
     pub schema: Draft,
 }
 
-/// A version that has a certain id.
+/// A subject and version that use a given schema id.
 #[derive(Deserialize)]
 pub(crate) struct Use {
     pub subject: String,
     pub version: i32,
 }
 
-/// The result of a check. Ottla's registry begins each warning with `Warning: `.
+/// The result of a compatibility check. Ottla's registry begins each warning with `Warning: `.
 #[derive(Deserialize)]
 pub(crate) struct Verdict {
     pub is_compatible: bool,
@@ -105,7 +106,8 @@ impl Registry<'_> {
         self.max_bytes() / ITEM_BYTES
     }
 
-    /// Refuses a body that may have too many texts. An empty one takes eight times its bytes in memory.
+    /// Rejects a body that may contain too many strings, because even an empty string takes eight times as
+    /// much memory as it does in JSON.
     fn few_texts(&self, body: Vec<u8>) -> Result<Vec<u8>> {
         match memchr::memchr_iter(b',', &body).nth(self.max_items() - 1) {
             Some(_) => Err(too_large(self.max_bytes())),
@@ -113,7 +115,8 @@ impl Registry<'_> {
         }
     }
 
-    /// Returns the subjects that the user may read, the default context first. No prefix means all contexts.
+    /// Returns the subjects that the user may read, those of the default context first. Without a prefix, it
+    /// lists all contexts.
     pub(crate) async fn subjects(&self, prefix: Option<&str>) -> Result<Vec<String>> {
         let limit = (self.max_items() + 1).to_string();
         let mut query = vec![("limit", limit.as_str())];
@@ -133,12 +136,14 @@ impl Registry<'_> {
         Ok(numbers)
     }
 
-    /// Returns the latest live version, or the one with a number. That one may be soft-deleted.
+    /// Returns the version with the given number, even if it is soft-deleted, or else the latest live
+    /// version.
     pub(crate) async fn version(&self, subject: &Subject, number: Option<i32>) -> Result<Version> {
         self.any_version(&subject.name, number).await
     }
 
-    /// Same as [`version`](Self::version), for a reference of a schema that the user may read.
+    /// Like [`version`](Self::version), but without a permission check. It is meant for the references of a
+    /// schema that the user may read.
     pub(super) async fn any_version(&self, subject: &str, number: Option<i32>) -> Result<Version> {
         let which = number.map_or("latest".into(), |number| format!("{number}?deleted=true"));
         let mut found = self.stored(&format!("/subjects/{}/versions/{which}", segment(subject))).await?;
@@ -171,7 +176,7 @@ impl Registry<'_> {
             SchemaId::Guid(_) => format!("/schemas/guids/{}", id_text(id)),
         };
         let mut found = self.stored(&path).await?;
-        // References are in the context of that subject.
+        // The subject is needed because references are resolved in its context.
         if let Some(known) = known {
             found.at.subject = known;
         } else if found.at.subject.is_empty() && !found.schema.references().is_empty() {
@@ -180,7 +185,7 @@ impl Registry<'_> {
         Ok(found)
     }
 
-    /// Returns a version with this schema that the user may read. A version of `subject` comes first.
+    /// Returns a version with this schema that the user may read, preferring one of `subject`.
     pub(crate) async fn first_use(&self, id: SchemaId, subject: &str) -> Result<Use> {
         #[derive(Deserialize)]
         struct InContext {
@@ -210,7 +215,7 @@ impl Registry<'_> {
         Err(unknown())
     }
 
-    /// Returns the level of compatibility that is in effect.
+    /// Returns the compatibility level that is in effect for a subject.
     pub(crate) async fn level(&self, subject: &Subject) -> Result<String> {
         #[derive(Deserialize)]
         struct Config {
@@ -221,7 +226,8 @@ impl Registry<'_> {
         self.get(&path).await.map(|Config { level }| format!("{level:.40}"))
     }
 
-    /// Checks that the user may read a draft's references. Those of the latest version need no right.
+    /// Checks that the user may read a draft's references. References that the latest version already has
+    /// need no permission.
     async fn check_references(&self, subject: &Subject, draft: &Draft) -> Result<()> {
         if !self.is_guard() || draft.references().is_empty() {
             return Ok(());
@@ -236,7 +242,7 @@ impl Registry<'_> {
         Ok(())
     }
 
-    /// Asks whether the subject would take a schema. It changes nothing.
+    /// Checks whether a schema is compatible with the subject, without changing anything.
     pub(crate) async fn check(&self, subject: &Subject, draft: &Draft) -> Result<Verdict> {
         self.check_references(subject, draft).await?;
         let path = format!("/compatibility{}?verbose=true", subject.versions_path());

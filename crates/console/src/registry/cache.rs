@@ -1,4 +1,4 @@
-//! The parsed schemas of records, for all pages. Pages keep none of their own.
+//! The cache of parsed schemas that all pages share. Pages keep no schemas of their own.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -7,20 +7,22 @@ use tokio::time::Instant;
 
 use super::Schema;
 
-/// Time for which a schema is used. Then the registry and the user's rights count again.
+/// How long a cached schema is used. After that it is fetched again, which also rechecks the user's
+/// permissions.
 const LIFETIME: Duration = Duration::from_secs(30);
-/// Time for which pages with records do not ask a registry that has not answered.
+/// How long pages with records stop querying the registry after it has timed out.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Lowest limit in bytes, so that the usual schemas of a topic fit in any budget.
+/// Lower bound of the cache size in bytes, so that the typical schemas of a topic fit in any budget.
 const MIN_BYTES: usize = 1 << 20;
 
-/// A secret hash of the user, its address and the subject; and the id. So no user gets another one's schema.
+/// A keyed hash of the user, the client address and the subject, together with the schema id. This keeps a
+/// user from getting a schema that was fetched for someone else.
 type Key = (u64, SchemaId);
 
 pub(crate) struct Cache {
     schemas: BTreeMap<Key, (Instant, Arc<Schema>)>,
     max_bytes: usize,
-    /// The time at which the registry has last failed to answer.
+    /// When a request to the registry last timed out.
     silence: Option<Instant>,
 }
 
@@ -38,9 +40,10 @@ impl Cache {
         self.schemas.get(key).filter(|(loaded, _)| at < *loaded + LIFETIME).map(|(_, schema)| schema.clone())
     }
 
-    /// Adds a schema, and drops the oldest ones for it.
+    /// Adds a schema, evicting the oldest ones if necessary.
     ///
-    /// Two schemas alone may exceed the limit, because the key and the value of a record need one each.
+    /// Two schemas are kept even if they exceed the limit, because a record needs one for its key and one for
+    /// its value.
     pub(crate) fn insert(&mut self, key: Key, schema: Schema) {
         while self.bytes() + schema.bytes > self.max_bytes
             && self.schemas.len() > 1
@@ -55,7 +58,7 @@ impl Cache {
         self.silence = Some(Instant::now());
     }
 
-    /// True if the registry had just failed to answer at the time `at`, or has failed since.
+    /// True if a request to the registry timed out shortly before `at`, or at any time since.
     pub(crate) fn is_silent(&self, at: Instant) -> bool {
         self.silence.is_some_and(|since| at < since + PAUSE)
     }

@@ -1,4 +1,4 @@
-//! The way to an outside registry. Its connections end with the page.
+//! The HTTP client for an external schema registry. Its connections are closed when the page ends.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_config::{OutsideRegistry, WebTimeouts};
@@ -24,7 +24,7 @@ impl Outside {
         http::url(&self.config.address)
     }
 
-    /// Returns the login as the header `Authorization` has it.
+    /// Returns the credentials in Base64, as they appear in the `Authorization` header.
     pub(super) fn encoded_login(&self) -> Option<String> {
         self.config.login.as_ref().map(|login| BASE64_STANDARD.encode(&login.0))
     }
@@ -33,8 +33,8 @@ impl Outside {
     pub(super) async fn ask(&self, path: &str, body: Option<String>, limit: usize) -> Result<(u16, Vec<u8>)> {
         let OutsideRegistry { address, tls, .. } = &self.config;
         let failed =
-            |why| unavailable(format!("The schema registry at {} cannot be asked: {why}.", self.url()));
-        // The caller's limits are shorter.
+            |why| unavailable(format!("The schema registry at {} is not reachable: {why}.", self.url()));
+        // These timeouts never expire, because the caller's are shorter.
         let timeouts = WebTimeouts { connect: 2 * POST_TIMEOUT, read: 2 * POST_TIMEOUT };
         let connect = || http::client(address.is_encrypted.then(|| tls.clone()), timeouts);
         let client = self.client.get_or_try_init(connect).await.map_err(failed)?;
@@ -52,8 +52,8 @@ impl Outside {
         let status = response.status().as_u16();
         if matches!(status, 401 | 403) {
             return Err(unavailable(format!(
-                "The schema registry refuses the console's login, with the status {status}. Check \
-                 ottla.console.schema.registry.user.info, and the rights of that user."
+                "The schema registry rejects the console's credentials with the status {status}. Check \
+                 ottla.console.schema.registry.user.info, and the permissions of that user."
             )));
         }
         let mut body = Vec::new();

@@ -1,4 +1,8 @@
-//! Applies the registry's rules of rights, where an outside registry sees only the console's login.
+//! Authorizes access to the subjects of an external schema registry.
+//!
+//! An external registry only sees the console's credentials and cannot tell the console's users apart. The
+//! console therefore applies the authorization rules of Ottla's own registry itself, which use the ACLs of a
+//! subject's topic.
 
 use axum::http::StatusCode;
 use ottla_schemas_core::{Denied, Operation, Resource, Response, Rights as _, context_of, qualify, topic_of};
@@ -10,21 +14,22 @@ use crate::request::{PageError, Result};
 /// Maximum bytes of the name of a subject or a reference. A longer one is refused.
 pub(super) const MAX_NAME: usize = 2048;
 
-/// A subject that the user may read. [`Registry::enter`] makes one.
+/// A subject that the user may read, as returned by [`Registry::enter`].
 pub(crate) struct Subject {
     /// The name with its context.
     pub name: String,
-    /// The subject for which this one is an alias, if the console must check its rights.
+    /// The subject for which this one is an alias. It is only set if the console has to check permissions
+    /// itself.
     pub target: Option<String>,
 }
 
-/// Returns a name as one segment of a path.
+/// Percent-encodes a name as one segment of a URL path.
 pub(super) fn segment(name: &str) -> String {
     form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
 }
 
 impl Registry<'_> {
-    /// True if the console must check rights itself.
+    /// True if the console has to check permissions itself.
     pub(super) fn is_guard(&self) -> bool {
         matches!(self.transport, Transport::Outside(_)) && self.user.authorizer.is_some()
     }
@@ -53,14 +58,15 @@ impl Registry<'_> {
             .try_for_each(|it| self.require(Operation::Write, it))
     }
 
-    /// Checks a subject's name, and the user's right to read it.
+    /// Validates a subject's name, and checks that the user may read the subject.
     pub(crate) async fn enter(&self, name: &str) -> Result<Subject> {
         #[derive(Deserialize)]
         struct Config {
             alias: Option<String>,
         }
         let name = qualify(".", name);
-        // Such a name would lead to another path. A proxy may also decode the slashes in a name.
+        // Prevents path traversal through `.` and `..`. A proxy may also decode the escaped slashes in a
+        // name.
         let is_step = |part: &str| matches!(part, "." | "..");
         let leaves = is_step(&name) || (self.is_guard() && name.split(['/', '\\']).any(is_step));
         if name.is_empty() || name.len() > MAX_NAME || leaves {

@@ -17,11 +17,11 @@ use crate::{
     request::{PageError, Result},
 };
 
-/// Estimated memory of a parsed schema for each byte of its texts, as in the registry.
+/// Estimated memory of a parsed schema per byte of source text. The registry uses the same estimate.
 const BYTES_PER_BYTE: usize = 32;
 /// Estimated memory of a small parsed schema.
 const BASE_BYTES: usize = 16 << 10;
-/// Number of Protobuf messages among which a name is searched. Further ones cannot be written.
+/// Maximum number of Protobuf messages that are searched for a name. Messages beyond that cannot be written.
 const MAX_MESSAGES: usize = 2000;
 
 /// Returns an id as a number, and a GUID in the form of a UUID.
@@ -40,7 +40,7 @@ pub(crate) fn parse_guid(text: &str) -> Option<SchemaId> {
     id_text(guid).eq_ignore_ascii_case(text).then_some(guid)
 }
 
-/// The part of a format's interface that an object can have.
+/// The dyn-compatible subset of a schema format's interface.
 trait Converter: Send + Sync {
     fn name(&self, message: &[usize]) -> Option<String>;
     fn to_json(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid>;
@@ -133,18 +133,18 @@ impl Schema {
 }
 
 impl Registry<'_> {
-    /// Gets all references of a version, and parses it with them.
+    /// Fetches all direct and indirect references of a version, and parses the schema with them.
     pub(crate) async fn parse(&self, root: &Version) -> Result<Schema> {
         let limit = self.max_bytes() / 2;
         let mut bytes = root.schema.text.len();
         let mut names = BTreeSet::new();
-        // Each schema on the way to the current one, with the references that it still needs.
+        // The stack of a depth-first traversal: each schema with the references that it still has to fetch.
         let mut path = vec![(None, root.schema.references_of(&root.at.subject).into_iter())];
         let mut found: Vec<(String, String)> = Vec::new();
         while let Some((own, waiting)) = path.last_mut() {
             if bytes > limit || names.len() > MAX_REFERENCES {
                 return Err(PageError::invalid(format!(
-                    "The console takes schemas of up to {}, with up to {MAX_REFERENCES} references.",
+                    "The console supports schemas of up to {}, with up to {MAX_REFERENCES} references.",
                     html::size(limit as u64)
                 )));
             }

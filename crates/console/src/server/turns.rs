@@ -1,8 +1,9 @@
-//! Gives a page its memory and its thread (ADR 0066 and 0071).
+//! Runs a page with a memory reservation and on a suitable thread (ADR 0066 and 0071).
 //!
-//! A page learns its size from its responses, and must not wait while it holds them. So a page that turns out
-//! large begins again. It then runs on the thread for records, so that such pages reuse the same memory.
-//! Only the largest ones have no limit, and run one by one.
+//! How much memory a page needs only becomes known from the responses that it reads, but it must not wait for
+//! memory while it holds them. Each page therefore starts with a small limit, and if it exceeds that, it is
+//! canceled and restarted with a reservation. It then runs on the record thread, so that such pages reuse the
+//! same memory. The largest pages get no limit, but run one at a time.
 
 use std::{collections::BTreeMap, hash::BuildHasher as _, sync::Arc, time::Duration};
 
@@ -24,25 +25,27 @@ use crate::{
     request::Request,
 };
 
-/// Maximum bytes of responses that a page counts without a share. Beyond it, the page begins again.
+/// Maximum estimated bytes of responses for a page without a reservation. A page that needs more is
+/// restarted.
 const SMALL_PAGE: usize = 1 << 20;
 /// Maximum number of pages whose size is remembered. Beyond it, one is forgotten.
 const MAX_SIZES: usize = 256;
-/// Longest wait for the memory of other pages. Then the request is refused.
+/// Maximum wait for other pages to release memory. After that, the request is rejected.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
-/// The same limit for the wait of a large page for the others.
+/// Maximum time that a very large page waits for its turn behind other such pages.
 const TURN_TIMEOUT: Duration = Duration::from_secs(12);
 
 type Refusal = (StatusCode, &'static str);
 
 const BUSY: Refusal =
-    (StatusCode::TOO_MANY_REQUESTS, "Other pages use the console's memory. Try again in a moment.");
+    (StatusCode::TOO_MANY_REQUESTS, "The console's memory is in use by other pages. Try again in a moment.");
 
-/// The pages that read much metadata, or many offsets.
+/// Tracks the pages that read a lot of metadata or many offsets.
 #[derive(Default)]
 pub(crate) struct LargePages {
     turn: Arc<Mutex<()>>,
-    /// The bytes that these pages have wanted last time, by a hash. The next time saves the first attempt.
+    /// The bytes that each of these pages needed last time, keyed by a hash of the request, so that the next
+    /// request can skip the attempt with the small limit.
     sizes: parking_lot::Mutex<BTreeMap<u64, usize>>,
 }
 
@@ -59,14 +62,15 @@ impl LargePages {
     }
 }
 
-/// The memory of one attempt of a page.
+/// The resources granted to one attempt to render a page.
 struct Grant {
     share: Option<Share>,
     turn: Option<OwnedMutexGuard<()>>,
     intake: Arc<Intake>,
 }
 
-/// Runs a page. `upload` is the share that a large form has got.
+/// Runs a page, restarting it until it has enough memory. `upload` is the reservation that was made for a
+/// large form.
 pub(super) async fn run(
     page: Page,
     request: Request,
@@ -94,7 +98,7 @@ pub(super) async fn run(
     }
 }
 
-/// Waits for the memory of a page that is `expected` to count this many bytes of responses.
+/// Waits for the memory of a page whose responses are `expected` to take this many bytes.
 async fn grant(request: &Request, upload: Option<Share>, expected: usize) -> Result<Grant, Refusal> {
     let shared = &request.shared;
     let medium = shared.memory.page_limit / 6;
@@ -106,7 +110,8 @@ async fn grant(request: &Request, upload: Option<Share>, expected: usize) -> Res
         let turn = timeout(TURN_TIMEOUT, shared.large_pages.turn.clone().lock_owned()).await;
         (shared.memory.page_limit / 2, usize::MAX, Some(turn.map_err(|_| BUSY)?))
     };
-    // A change must not run twice, and a large form cannot give its share back.
+    // These requests get no limit, because they cannot be restarted: a change must not run twice, and a large
+    // form cannot release its reservation.
     let limit = if request.is_change() || upload.is_some() { usize::MAX } else { limit };
     let share = match (upload, reserved + bytes_for_records(request).unwrap_or(0)) {
         (None, bytes @ 1..) => Some(reserve(shared, bytes).await?),
@@ -115,15 +120,16 @@ async fn grant(request: &Request, upload: Option<Share>, expected: usize) -> Res
     Ok(Grant { share, turn, intake: Intake::new(shared.memory.intakes.clone(), reserved, limit) })
 }
 
-/// Returns `None` if the page was stopped.
+/// Renders the page once. Returns `None` if it was canceled.
 async fn attempt(page: Page, request: &Request, Grant { share, turn, intake }: Grant) -> Option<Response> {
     let place = request.shared.pages.clone().acquire_owned().await;
     request.shared.memory.make_room(0).await;
-    // The end of the connection drops this future, and so the receiver.
+    // Closing the connection drops this future and with it the receiver, which marks the request as
+    // abandoned.
     let (connection, _is_open) = watch::channel(());
     let request = request.begin(connection, intake.clone());
     let has_share = share.is_some();
-    // Long pages would block a worker.
+    // Rendering can take long enough to block a runtime worker.
     let rendered = tokio::task::spawn_blocking(move || {
         let work = async move |request: &Request| {
             let _held = (place, share, turn);
@@ -135,7 +141,8 @@ async fn attempt(page: Page, request: &Request, Grant { share, turn, intake }: G
             tokio::select! {
                 biased;
                 () = intake.refusal() => None,
-                // Half a change would have no line in the audit log, so a change goes on.
+                // A change continues even if the browser disconnects, because a half-finished change would be
+                // missing from the audit log.
                 () = request.abandoned(), if !request.is_change() => None,
                 done = work => Some(done),
             }
@@ -149,12 +156,12 @@ pub(super) async fn reserve(shared: &ConsoleState, bytes: usize) -> Result<Share
     timeout(MEMORY_TIMEOUT, shared.memory.reserve(bytes)).await.map_err(|_| BUSY)
 }
 
-/// Returns the memory that a page needs, if it holds or prints records or schemas.
+/// Returns the memory that a page needs if it holds or renders records or schemas.
 fn bytes_for_records(request: &Request) -> Option<usize> {
     let record = request.shared.memory.record_limit;
     request.user.as_ref()?;
     match &*request.path {
-        // A record is in its chunk, in its batch and in its request.
+        // A resent record is in memory three times: in its chunk, in its batch and in its request.
         "/topics/resend" if request.is_change() => Some(3 * record),
         "/topics/download" => Some(record),
         "/topics/export" => Some(export::file_limit(record)),

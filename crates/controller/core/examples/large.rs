@@ -1,7 +1,7 @@
-//! Measures decisions about ten thousand partitions: `cargo run --release -p ottla-controller-core --example
-//! large`.
+//! Measures how long the controller takes for decisions about ten thousand partitions. They run on the
+//! quorum's thread, so they block every other request to the controller for that long.
 //!
-//! The quorum's thread makes these decisions, so every other request waits for as long.
+//! Run it with `cargo run --release -p ottla-controller-core --example large`.
 #![expect(clippy::disallowed_methods, reason = "a measurement needs a clock")]
 
 use std::{sync::Arc, time::Instant};
@@ -34,7 +34,8 @@ impl World {
             *seed ^ (*seed >> 31)
         };
         let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut rng };
-        // Brokers hold the published state meanwhile, so that changed parts must be copied.
+        // In a real node, the broker keeps a reference to the published state, which forces `apply` to copy
+        // whatever it changes.
         let published = self.state.clone();
         let start = Instant::now();
         let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);

@@ -41,7 +41,7 @@ fn contents(acl: &AccessControlEntryRecord) -> Contents {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Creates ACLs. An ACL that exists already is a success.
+    /// Creates ACLs. Creating an ACL that already exists succeeds without a new record.
     pub(crate) fn create_acls(&mut self, request: &CreateAclsRequest) -> CreateAclsResponse {
         let result = |created: Result<(), ApiError>| match created {
             Ok(()) => AclCreationResult::default().with_error_message(None),
@@ -68,7 +68,7 @@ impl DecisionBuilder<'_, '_> {
         CreateAclsResponse::default().with_results(results.collect())
     }
 
-    /// Deletes the ACLs that the filters accept. If there are too many, deletes none.
+    /// Deletes the ACLs that match the filters. If too many match, it deletes none.
     pub(crate) fn delete_acls(&mut self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
         let filters: Vec<AclFilter<'_>> = request.filters.iter().map(AclFilter::from).collect();
         let found = match search::find(&self.image().security.acls, &filters) {
@@ -99,7 +99,7 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// Returns Kafka's message about a filter with an unknown code.
+/// Returns Kafka's error message if the filter contains an unknown code.
 fn filter_problem(filter: &AclFilter<'_>) -> Option<&'static str> {
     if filter.has_unknown_pattern() {
         return Some("Unknown patternFilter.");
@@ -118,7 +118,7 @@ fn failed(error: &ApiError) -> DeleteAclsFilterResult {
         .with_error_message(error.message.as_deref().map(wire))
 }
 
-/// Checks a new ACL at a level of `metadata.version`, with Kafka's messages.
+/// Validates a new ACL for the given `metadata.version` level, with Kafka's error messages.
 fn check(acl: &AclCreation, level: i16) -> Result<(), ApiError> {
     let invalid = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     // Code 1 stands for any value. Only filters may use it.
@@ -170,7 +170,7 @@ fn check_host(host: &str, level: i16) -> Result<(), ApiError> {
 }
 
 fn record(acl: &AclCreation) -> AccessControlEntryRecord {
-    // Copies, because the metadata must not keep the request's frame in memory.
+    // The strings are copied, because they would otherwise keep the request's whole frame in memory.
     let copy = |value: &StrBytes| wire(value);
     AccessControlEntryRecord::default()
         .with_resource_type(acl.resource_type)

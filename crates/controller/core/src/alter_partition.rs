@@ -1,4 +1,4 @@
-//! AlterPartition: leaders report changed in-sync sets (KIP-497, KIP-704, KIP-841, KIP-903).
+//! AlterPartition: leaders request changes of the ISR (KIP-497, KIP-704, KIP-841, KIP-903).
 
 use std::sync::Arc;
 
@@ -12,13 +12,15 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
 use crate::{DecisionBuilder, partitions::dir_online};
 
-/// Number of leader epochs that are skipped after a used one. Clients and followers may have seen later ones.
+/// Number of leader epochs to skip after one that a leader reports as already used, because clients and
+/// followers may have seen later epochs, too.
 const SKIPPED_EPOCHS: LeaderEpoch = 1000;
-/// Limit for a leader epoch that is reported as used. Higher ones are refused, so that elections can go on.
+/// Limit for a leader epoch that is reported as already used. Higher ones are refused, so that enough epochs
+/// remain for future elections.
 const MAX_USED_EPOCH: LeaderEpoch = LeaderEpoch::MAX / 4 * 3;
 
 impl DecisionBuilder<'_, '_> {
-    /// Records the in-sync sets that a leader requests, and returns the resulting state of each partition.
+    /// Records the ISRs that a leader requests, and returns the resulting state of each partition.
     pub(crate) fn alter_partition(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
         let mut response = AlterPartitionResponse::default();
         if let Err(code) = self.check_broker_epoch(request.broker_id.0, request.broker_epoch) {
@@ -48,7 +50,7 @@ impl DecisionBuilder<'_, '_> {
         response
     }
 
-    /// Records the in-sync set of one partition. This may complete a reassignment.
+    /// Records the ISR of one partition, which may complete a reassignment.
     fn alter_one(
         &mut self,
         from: NodeId,
@@ -84,8 +86,8 @@ impl DecisionBuilder<'_, '_> {
             .with_partition_epoch(after.partition_epoch))
     }
 
-    /// Gives the leader an epoch far above `used`, which is the field of [`USED_EPOCH_TAG`]. A change record
-    /// only adds one to the epoch, so the whole partition is recorded again.
+    /// Raises the leader epoch far above `used`, the value of the tagged field [`USED_EPOCH_TAG`]. A
+    /// `PartitionChangeRecord` can only increment the epoch by one, so this writes a full `PartitionRecord`.
     fn skip_epochs(
         &mut self,
         topic: &Topic,
@@ -105,12 +107,12 @@ impl DecisionBuilder<'_, '_> {
         Ok(after)
     }
 
-    /// Checks a requested in-sync set.
+    /// Validates a requested ISR.
     ///
-    /// The epochs show whether the leader acted on current metadata. Every member must be a replica on an
-    /// active broker. The broker epoch must be current: a broker that has restarted may have lost records
-    /// (KIP-903). No replica joins a leader that is still withdrawn, because that leader could not resign by
-    /// withdrawing.
+    /// The leader and partition epochs show whether the leader acted on current metadata. Every member must
+    /// be a replica on an active broker, and its broker epoch must be current, because a broker that has
+    /// restarted may have lost records (KIP-903). No replica may join while the leader is still marked
+    /// ineligible ([`WITHDRAWN`]): a leader resigns by setting that mark, so it could not resign again.
     fn check_report(
         &self,
         from: NodeId,
@@ -160,10 +162,13 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// True if a request for `isr` is the leader's report of the sync that a reassignment waits for.
+/// True if a request for `isr` is the leader's confirmation that it has synced its log to disk, which a
+/// reassignment waits for before it removes replicas. The leader confirms this by requesting the unchanged
+/// ISR.
 ///
-/// The join of a new replica proves no sync. It may have been in sync before, and not know that it has left.
-/// The end of a recovery proves no scrub.
+/// A request that adds a replica does not prove a sync, because that replica may have been in the ISR before
+/// without knowing that it was removed. A request that ends a leader recovery (KIP-704) does not count
+/// either, because it does not prove that the leader has scrubbed its log (ADR 0062).
 fn shows_sync(partition: &Partition, isr: &[NodeId]) -> bool {
     let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|node| partition.is_in_sync(*node));
     is_unchanged
@@ -171,7 +176,7 @@ fn shows_sync(partition: &Partition, isr: &[NodeId]) -> bool {
         && partition.leader_recovery_state == LeaderRecoveryState::Recovered
 }
 
-/// Returns the requested in-sync set. From version 3 on, another field has the set, with broker epochs.
+/// Returns the requested ISR. From version 3 on, it is in another field, which includes broker epochs.
 fn wanted_isr(wanted: &alter_partition_request::PartitionData) -> Vec<NodeId> {
     if wanted.new_isr_with_epochs.is_empty() {
         wanted.new_isr.iter().map(|id| id.0).collect()

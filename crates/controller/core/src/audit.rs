@@ -1,8 +1,9 @@
-//! Describes decisions for the audit log: the change, its reason, and its requester.
+//! Describes decisions for the audit log: what changed, why, and who requested it.
 //!
-//! The lines come from the decided records, so a refused request has none. All changes of one kind share a
-//! line. Lists that must be complete go on in further lines. The quorum writes the lines when the
-//! records are committed.
+//! The lines are derived from the metadata records of a decision, so a refused request produces none. All
+//! changes of one kind share a line. A long list of objects is abbreviated, unless the log must name each of
+//! them, in which case it continues in further lines. The quorum logs the lines once the records are
+//! committed.
 
 mod cause;
 mod event;
@@ -26,13 +27,13 @@ use event::Event;
 
 use crate::State;
 
-/// Maximum length in bytes of one text from a client, after escaping. A longer text is cut.
+/// Maximum length in bytes of one client-supplied string, after escaping. Longer strings are truncated.
 const MAX_TEXT: usize = 256;
-/// Bytes of names after which a line only counts, or a further line begins. Lines about partitions have less
-/// room.
+/// Maximum bytes of object names in one line. Further objects are only counted, or continue in a new line.
+/// Lines about partitions have a lower limit.
 const MAX_NAMES: usize = 2000;
 
-/// Returns the lines about a decision. `state` is the state before `facts`.
+/// Returns the audit lines for a decision. `state` is the state before the records in `facts` are applied.
 pub(crate) fn describe(state: &State, cause: &Cause, facts: &[Fact]) -> Vec<AuditLine> {
     if facts.is_empty() {
         return Vec::new();
@@ -64,9 +65,10 @@ fn is_internal(image: &Image, facts: &[Fact]) -> bool {
     })
 }
 
-/// The changed objects of one decision, by the kind of change. Each list becomes a line.
+/// The objects that one decision changes, grouped by the kind of change. Each list becomes one line.
 ///
-/// A record adds at most one name of less than 1 kB. So the limits of requests also limit the lines.
+/// A record adds at most one name of less than 1 kB, so the limits on requests also limit the size of the
+/// output.
 #[derive(Default)]
 struct Changes(BTreeMap<Event, Vec<FirstFew>>);
 
@@ -104,7 +106,7 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
     let message = format!("{change}. Reason: {reason}. Asked by {requester}{senders}");
     let client = cause.asker().map(|it| (it.address.to_string(), Escaped(&it.client_id).to_string()));
     let (address, client_id) = client.unzip();
-    // The only broker of a cluster takes its partitions offline at each stop, which is no surprise.
+    // In a single-broker cluster, all partitions go offline at each shutdown, which needs no warning.
     let is_outage = event == Event::Offline && state.image.brokers.len() > 1;
     let is_warning = is_outage || matches!(event, Event::UncleanElection | Event::DirFailed);
     AuditLine {
@@ -122,13 +124,14 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
     }
 }
 
-/// Names the true senders of a request, unless the client has sent it directly.
+/// Lists the senders that relayed a request. Returns `None` if the client sent it directly.
 fn through(asker: &Asker) -> Option<String> {
     let names = asker.relays.iter().map(|it| format!("{} at {}", Safe(it.principal.as_str()), it.address));
     names.reduce(|first, next| format!("{first} and {next}"))
 }
 
-/// Prints a client's text within a sentence. Quotes keep a text with spaces from forging the sentence's rest.
+/// Formats a client-supplied string for use inside an audit line. It is escaped, and also quoted if it may
+/// contain a space, so that it cannot forge the rest of the sentence.
 struct Safe<'a>(&'a str);
 
 impl fmt::Display for Safe<'_> {
@@ -140,7 +143,8 @@ impl fmt::Display for Safe<'_> {
     }
 }
 
-/// Prints a client's text, so that it can neither end a quotation, nor begin or flood a line.
+/// Escapes and truncates a client-supplied string, so that it cannot close a quotation, start a new line or
+/// flood the log.
 struct Escaped<'a>(&'a str);
 
 impl fmt::Display for Escaped<'_> {

@@ -12,7 +12,7 @@ use ottla_metadata::{ResourceType, feature};
 
 use crate::DecisionBuilder;
 
-/// Configuration key for the smallest in-sync set that accepts acks=all.
+/// The setting for the minimum ISR size at which writes with acks=all are accepted.
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 
 impl DecisionBuilder<'_, '_> {
@@ -35,7 +35,7 @@ impl DecisionBuilder<'_, '_> {
         let level = settings.bootstrap.iter().find(|(name, _)| name == feature::METADATA_VERSION);
         let level = level.map_or(0, |(_, level)| *level);
         let begin = BeginTransactionRecord { name: Some(wire("Bootstrap records")), ..Default::default() };
-        // The log has no finalized `metadata.version` yet. So the configured level decides the version of
+        // The log has no finalized `metadata.version` yet, so the configured level determines the versions of
         // these records.
         self.facts.push(Fact::at_level(begin, level));
         for (name, feature_level) in &settings.bootstrap {
@@ -48,14 +48,14 @@ impl DecisionBuilder<'_, '_> {
         }
         let elr =
             |(name, level): &(String, i16)| name == feature::ELIGIBLE_LEADER_REPLICAS_VERSION && *level > 0;
-        // A restored cluster brings its own value.
+        // The bootstrap records of a cluster that is restored from a backup already contain this setting.
         let sets_min_isr = |record: &MetadataRecord| {
             matches!(record, MetadataRecord::Config(config)
                 if config.resource_type == ResourceType::BROKER.0 && config.name.as_str() == MIN_ISR)
         };
         if settings.bootstrap.iter().any(elr) && !settings.bootstrap_records.iter().any(sets_min_isr) {
-            // Eligible leader replicas need the same `min.insync.replicas` on all brokers. So the controller
-            // records its own value for the whole cluster, as in Kafka.
+            // Eligible leader replicas need the same `min.insync.replicas` on all brokers, so the controller
+            // records its own value as the cluster-wide default, as in Kafka.
             let layers = self.state.layers();
             let record = ConfigRecord {
                 resource_type: ResourceType::BROKER.0,

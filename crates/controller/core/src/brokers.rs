@@ -25,8 +25,8 @@ pub(crate) use soft::Timer;
 
 use crate::{DecisionBuilder, Evidence, directories::CORDONED_DIRS, partitions::Affected, releases::levels};
 
-/// Maximum partitions that one decision takes from a broker whose session timed out. The rest follows in
-/// further decisions. Kafka has the same limit for the records in one batch.
+/// Maximum number of partitions that one decision changes for a broker whose session timed out. The remaining
+/// ones are changed in further decisions. Kafka has the same limit for the records in one batch.
 pub(crate) const MAX_CHANGES_PER_DECISION: usize = 10_000;
 
 impl DecisionBuilder<'_, '_> {
@@ -34,8 +34,8 @@ impl DecisionBuilder<'_, '_> {
     pub(crate) fn check_broker_epoch(&self, id: NodeId, epoch: i64) -> Result<(), ErrorCode> {
         match self.image().broker(id) {
             Some(broker) if broker.epoch == epoch => Ok(()),
-            // Kafka answers the same code for a broker that is not registered. The broker then registers
-            // again.
+            // Kafka returns the same error for a broker that is not registered, which makes the broker
+            // register again.
             _ => Err(ErrorCode::STALE_BROKER_EPOCH),
         }
     }
@@ -58,8 +58,8 @@ impl DecisionBuilder<'_, '_> {
             broker_epoch: broker.epoch,
             ..Default::default()
         });
-        // Only a running broker accepts changes of its settings. So no client could remove the cordon of a
-        // drained broker. The cordon would surprise the next broker with this id.
+        // Only a running broker accepts changes of its configs, so no client could remove the cordon once a
+        // drained broker is gone, and the next broker with this id would inherit it.
         if self.image().configs.broker(broker.id).get(CORDONED_DIRS).is_some() {
             self.add(ConfigRecord {
                 resource_type: ResourceType::BROKER.0,
@@ -77,7 +77,8 @@ impl DecisionBuilder<'_, '_> {
     pub(crate) fn fence_stale(&mut self, id: NodeId) {
         let Some(broker) = self.image().broker(id).filter(|broker| !broker.fenced).cloned() else { return };
         if self.soft.has_session(id, broker.epoch) {
-            // A heartbeat came before the last of several fencing decisions, so the broker stays unfenced.
+            // Fencing can take several decisions. A heartbeat arrived before the last one, so the broker
+            // stays unfenced.
             return;
         }
         if self.remove_from_partitions(id, MAX_CHANGES_PER_DECISION) {
@@ -94,7 +95,9 @@ impl DecisionBuilder<'_, '_> {
         }
         self.soft.recovery.suspect(id);
         if evidence == Evidence::RefusedConnection && self.is_last_in_sync(id) {
-            // A wrong guess would take these partitions offline, or cause unclean elections.
+            // A refused connection does not prove that the broker is dead. Fencing it by mistake would take
+            // the partitions offline whose only ISR member it is, or cause unclean elections, so it only
+            // leaves the other ISRs.
             let has_others = |partition: &Partition| partition.is_in_sync(id) && partition.isr.len() > 1;
             self.change_partitions(&Affected { without: Some(id), ..Affected::which(&has_others) });
         } else {
@@ -109,11 +112,11 @@ impl DecisionBuilder<'_, '_> {
         partitions.any(|partition| partition.leader == id && partition.isr == [id])
     }
 
-    /// Removes a broker from leadership and in-sync sets of at most `limit` partitions. Returns true if some
-    /// are left.
+    /// Removes a broker from the ISR and the leadership of at most `limit` partitions. Returns true if some
+    /// partitions remain.
     fn remove_from_partitions(&mut self, id: NodeId, limit: usize) -> bool {
         let within = |partition: &Partition| {
-            // A cancellation may wait for the repair of this broker's replica.
+            // A cancelled reassignment may be waiting for this broker to repair its replica.
             let may_be_awaited = partition.is_cancelled() && partition.is_replica(id);
             partition.is_in_sync(id) || partition.leader == id || may_be_awaited
         };

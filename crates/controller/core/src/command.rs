@@ -1,4 +1,4 @@
-//! Commands that the controller decides, and its answers.
+//! The commands that the controller handles, and their responses.
 
 use std::sync::Arc;
 
@@ -25,12 +25,12 @@ use ottla_types::{Millis, NodeId};
 
 use crate::{Asker, Controller};
 
-/// The sign that a broker's process has ended.
+/// The evidence that a broker's process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evidence {
-    /// Its port refuses connections. This is a guess, because a firewall can do the same.
+    /// Its port refuses connections. This is no proof, because a firewall can cause the same.
     RefusedConnection,
-    /// Another process has its log dirs.
+    /// A new process has taken over its log directories.
     Restart,
 }
 
@@ -41,10 +41,11 @@ pub enum Command {
     Activate,
     /// Fences a broker whose session timed out. Sent by the controller itself.
     FenceStale(NodeId),
-    /// Fences a broker at once, without waiting for its session timeout. After a mere guess, a broker
-    /// keeps the partitions whose last in-sync replica it is, and stays unfenced for them.
+    /// Fences a broker at once, without waiting for its session timeout. If the only evidence is a refused
+    /// connection, and the broker is the last ISR member of some partitions, it keeps those partitions and
+    /// stays unfenced.
     ///
-    /// Ignored if the broker sent a heartbeat after `since` or registered again. Has no answer.
+    /// Ignored if the broker sent a heartbeat after `since` or registered again. Has no response.
     BrokerLost {
         /// Node id of the broker.
         id: NodeId,
@@ -52,7 +53,7 @@ pub enum Command {
         epoch: i64,
         /// Time at which the last connection closed, by the clock that decisions use.
         since: Millis,
-        /// The sign that the sender saw.
+        /// The evidence that the sender observed.
         evidence: Evidence,
     },
     /// Gives leadership back to preferred replicas. Sent by the controller itself, periodically.
@@ -60,9 +61,10 @@ pub enum Command {
     /// Elects leaders for leaderless partitions that allow unclean elections. Sent by the controller itself,
     /// periodically.
     ElectLeaderless,
-    /// Elects the most complete log where brokers have reported their logs. Sent by the controller itself.
+    /// Runs an unclean recovery: elects the most complete log of each leaderless partition, based on the
+    /// brokers' reports. Sent by the controller itself.
     Recover,
-    /// Writes an empty record. Sent by the controller itself, periodically.
+    /// Writes a `NoOpRecord`. Sent by the controller itself, periodically.
     WriteNoOp,
     /// Registers a broker that starts.
     RegisterBroker(BrokerRegistrationRequest),
@@ -80,9 +82,9 @@ pub enum Command {
     DeleteTopics(DeleteTopicsRequest),
     /// Adds partitions to topics (KIP-195).
     CreatePartitions(CreatePartitionsRequest),
-    /// Changes single configuration keys (KIP-339).
+    /// Changes individual configs (KIP-339).
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest),
-    /// Replaces the whole configuration of resources (API key 33). Keys that the request omits return to
+    /// Replaces the whole configuration of resources (API key 33). Configs that the request omits return to
     /// their defaults.
     AlterConfigs(AlterConfigsRequest),
     /// Elects preferred or unclean leaders (KIP-183, KIP-460).
@@ -96,15 +98,15 @@ pub enum Command {
     /// Raft changes `kraft.version`, not the controller. To raise its level, the caller first asks raft and
     /// then sends this command.
     UpdateFeatures(UpdateFeaturesRequest, i16),
-    /// Records which log dirs hold a broker's replicas (KIP-858).
+    /// Records which log directories hold a broker's replicas (KIP-858).
     AssignReplicasToDirs(AssignReplicasToDirsRequest),
-    /// Records in-sync sets that a partition's leader reports (KIP-497).
+    /// Records the ISR changes that a partition's leader requests (KIP-497).
     AlterPartition(AlterPartitionRequest),
     /// Allocates a block of producer ids to a broker (KIP-730).
     AllocateProducerIds(AllocateProducerIdsRequest),
     /// Creates ACLs (KIP-140).
     CreateAcls(CreateAclsRequest),
-    /// Deletes the ACLs that filters accept (KIP-140).
+    /// Deletes the ACLs that match filters (KIP-140).
     DeleteAcls(DeleteAclsRequest),
     /// Changes the SCRAM credentials of users (KIP-554).
     AlterScramCredentials(AlterUserScramCredentialsRequest),
@@ -112,10 +114,10 @@ pub enum Command {
     AlterClientQuotas(AlterClientQuotasRequest),
     /// Changes a mirror of another cluster, or its topics (KIP-1279).
     AlterMirror(OttlaAlterMirrorRequest),
-    /// Carries out a command of a client whose quota limits the creation and deletion of partitions
-    /// (KIP-599). The answer has the throttle time.
+    /// Runs the inner command under the client's quota for creating and deleting partitions (KIP-599). The
+    /// response includes the throttle time.
     Metered(Requester, Box<Self>),
-    /// Carries out a command that came over a connection. The audit log names the sender.
+    /// Runs the inner command, which arrived over a connection, and names its sender in the audit log.
     Requested(Arc<Asker>, Box<Self>),
     /// Creates a delegation token for a client (KIP-48).
     CreateToken(CreateDelegationTokenRequest, Principal),
@@ -128,11 +130,13 @@ pub enum Command {
 }
 
 impl Command {
-    /// True if a new controller may find only the first records of the command. Only commands about brokers
-    /// and leaders are divisible: they change each partition on its own, and their senders repeat them.
+    /// True if the command's records may be split over several batches, so that after a failover only the
+    /// first of them may be committed. This is safe only for commands about brokers and leaders, because they
+    /// change each partition independently and their senders retry them.
     ///
-    /// The number of these records depends on the cluster's partitions. The records of other commands come
-    /// from a client's request, and Kafka refuses that request if they are too large.
+    /// These commands need the split because their number of records grows with the number of partitions in
+    /// the cluster. The records of other commands come from a client's request, and Kafka refuses that
+    /// request if they are too large.
     pub(crate) fn is_divisible(&self) -> bool {
         if let Self::Requested(_, command) = self {
             return command.is_divisible();
@@ -156,7 +160,8 @@ impl Command {
     }
 }
 
-/// An answer. Every field is set, even if older versions of the response lack it. Encoding drops such fields.
+/// The response to a command. Every field is set, even if older versions of the response lack it, because
+/// encoding drops such fields.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "each answers the command of its name")]
 pub enum Answer {
@@ -248,7 +253,7 @@ pub struct ByClient<R> {
     pub client: Principal,
 }
 
-/// The question for [`Command::UpdateFeatures`].
+/// The input of [`Command::UpdateFeatures`].
 #[derive(Debug)]
 pub struct FeatureUpdate {
     /// The request.
@@ -257,10 +262,10 @@ pub struct FeatureUpdate {
     pub kraft_version: i16,
 }
 
-/// A question and its sender. See [`Command::Requested`].
+/// A request and its sender. See [`Command::Requested`].
 #[derive(Debug)]
 pub struct Requested<Q> {
-    /// The question.
+    /// The request.
     pub question: Q,
     /// The sender.
     pub asker: Arc<Asker>,
@@ -278,10 +283,10 @@ impl<Q: Ask<Controller>> Ask<Controller> for Requested<Q> {
     }
 }
 
-/// A question that a client's quota may limit. See [`Command::Metered`].
+/// A request that a client's quota may limit. See [`Command::Metered`].
 #[derive(Debug)]
 pub struct Metered<Q> {
-    /// The question.
+    /// The request.
     pub question: Q,
     /// The client. `None` if no quota applies.
     pub client: Option<Requester>,

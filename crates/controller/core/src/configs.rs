@@ -45,13 +45,14 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 /// Maximum length of a value in bytes. Longer values are refused with INVALID_CONFIG, as in Kafka.
 const MAX_VALUE_LENGTH: usize = 32_767;
-/// Maximum bytes of a broker id with its leading zeros. Longer ones are refused, because records repeat them.
+/// Maximum length in bytes of a broker id as a resource name, including leading zeros. Longer names are
+/// refused, because every record repeats the name.
 const MAX_ID_LENGTH: usize = 100;
 
 /// The state that the checks of all resources of a request share.
 struct Checks {
     layers: Layers,
-    /// Number of patterns that were compiled.
+    /// Number of client metrics patterns that were compiled so far.
     patterns: usize,
 }
 
@@ -62,7 +63,7 @@ impl Checks {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Changes single keys of resources. Each resource succeeds or fails on its own.
+    /// Changes individual configs of resources. Each resource succeeds or fails on its own.
     pub(crate) fn incremental_alter_configs(
         &mut self,
         request: &IncrementalAlterConfigsRequest,
@@ -88,7 +89,7 @@ impl DecisionBuilder<'_, '_> {
         response
     }
 
-    /// Replaces the configuration of resources. Keys that the request omits return to their defaults.
+    /// Replaces the configuration of resources. Configs that the request omits return to their defaults.
     pub(crate) fn alter_configs(&mut self, request: &AlterConfigsRequest) -> AlterConfigsResponse {
         let mut checks = Checks::new(self.state);
         let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
@@ -135,7 +136,7 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// Returns the error for a resource that a request to change configurations names twice.
+/// Returns the error for a resource that appears more than once in a request to alter configs.
 #[must_use]
 pub fn named_twice() -> ApiError {
     invalid_request("Each resource must appear at most once.")
@@ -153,15 +154,15 @@ fn invalid_config(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::INVALID_CONFIG, message.into())
 }
 
-/// Returns the resource that a request names, and the scope of its keys. The resource may not exist: Kafka
-/// checks operations and values first.
+/// Returns the resource that a request names, and the scope of its configs. The resource need not exist,
+/// because Kafka validates operations and values first.
 fn resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
     let kind = ResourceType(kind);
     let scope = scope_of(kind).ok_or_else(|| invalid_request(format!("Unknown resource type {}", kind.0)))?;
     Ok((scope, ConfigResource { kind, name: name.into() }))
 }
 
-/// Returns the records that change single keys of a resource.
+/// Returns the records that change individual configs of a resource.
 fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> Result<Vec<Fact>, ApiError> {
     check_config_operations(wanted)?;
     let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
@@ -173,7 +174,8 @@ fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> R
     for config in &wanted.configs {
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let after = apply_config_operation(scope, config, before)?;
-        // Brokers of Kafka read a key store again when they see a record with its unchanged path.
+        // Unchanged broker configs are written too, because Kafka's brokers reload a key store when they see
+        // a record with its path.
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
         changes.push(Setting { name: config.name.clone(), value: after, written });
     }
@@ -181,7 +183,7 @@ fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> R
     copies::check(state, &resource, &changes).map(|()| facts)
 }
 
-/// Returns the records that set or remove keys of a topic.
+/// Returns the records that set or remove configs of a topic.
 pub(crate) fn alter_topic(
     state: &State,
     topic: &str,
@@ -219,7 +221,7 @@ fn replace(
     copies::check(state, &resource, &changes).map(|()| facts)
 }
 
-/// A key and its new value; `None` removes the key.
+/// A config and its new value; `None` removes the config.
 struct Setting {
     name: StrBytes,
     value: Option<String>,
@@ -239,7 +241,7 @@ fn set(
     let mut min_isr_changed = false;
     for setting in settings {
         if state::is_key(&setting.name) {
-            return Err(invalid_config("The keys ottla.state.* hold Ottla's own state, not settings."));
+            return Err(invalid_config("The configs ottla.state.* are internal and cannot be changed."));
         }
         if setting.value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_LENGTH) {
             return Err(invalid_config(format!(
@@ -262,7 +264,8 @@ fn set(
     check_name(resource)?;
     check_values(scope, resource, state.image.configs.get(resource), &changed, checks)?;
     check_exists(state, resource)?;
-    // Each record repeats the resource's name. So the checks come first: they limit names and keys.
+    // Each record repeats the resource's name, so the records are built only after the checks, which limit
+    // the names and keys.
     let written = settings.iter().filter(|setting| setting.written);
     let fact = |setting: &Setting| state.fact(record(resource, &setting.name, setting.value.as_deref()));
     let mut facts: Vec<Fact> = written.map(fact).collect();
@@ -272,7 +275,7 @@ fn set(
     Ok(facts)
 }
 
-/// Returns the table of keys for a type of resource; `None` for types without stored configuration.
+/// Returns the scope of the configs for a type of resource; `None` for types without stored configuration.
 fn scope_of(kind: ResourceType) -> Option<Scope> {
     Some(match kind {
         ResourceType::TOPIC => Scope::Topic,
@@ -355,8 +358,8 @@ fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), ApiError
     }
 }
 
-/// With eligible leader replicas enabled, all brokers must use the same `min.insync.replicas`. So the key can
-/// only be set for the whole cluster.
+/// With eligible leader replicas enabled, all brokers must use the same `min.insync.replicas`, so its broker
+/// default can only be set for the whole cluster.
 fn check_min_isr(state: &State, resource: &ConfigResource, removed: bool) -> Result<(), ApiError> {
     if resource.kind != ResourceType::BROKER || !state.elr_enabled() {
         return Ok(());
@@ -431,7 +434,7 @@ fn subtracted(list: &str, gone: &str) -> String {
     left.join(",")
 }
 
-/// Checks all values of a resource together, because some limit each other.
+/// Validates all values of a resource together, because some constrain each other.
 fn check_values(
     scope: Scope,
     resource: &ConfigResource,

@@ -30,7 +30,7 @@ impl DecisionBuilder<'_, '_> {
             return refuse(ErrorCode::UNSUPPORTED_VERSION, why);
         }
         if request.controller_id < 0 {
-            return refuse(ErrorCode::INVALID_REQUEST, "A controller id is never negative.");
+            return refuse(ErrorCode::INVALID_REQUEST, "The controller id must not be negative.");
         }
         let end_points = request.listeners.iter().map(|at| ControllerEndpoint {
             name: at.name.clone(),

@@ -1,4 +1,4 @@
-//! Log dirs: assignment of replicas to them, and their failure (KIP-858, KIP-1066).
+//! Log directories: the assignment of replicas to them, and their failure (KIP-858, KIP-1066).
 
 use ottla_codec::messages::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, assign_replicas_to_dirs_request as request,
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::{DecisionBuilder, State, partitions::Affected, releases::levels};
 
-/// Configuration key for the log dirs of a broker that get no new replicas.
+/// The setting that lists the log directories of a broker that get no new replicas.
 pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
 
 /// True if Kafka reserves this directory id: the first hundred have special meanings.
@@ -23,8 +23,8 @@ pub(crate) fn is_reserved(dir: Uuid) -> bool {
 }
 
 impl State {
-    /// Returns the log dir to record for a new replica. A broker with several dirs chooses one itself and
-    /// reports it.
+    /// Returns the log directory to record for a new replica. A broker with several directories chooses one
+    /// itself and reports it later.
     pub(crate) fn new_dir(&self, node: NodeId) -> Uuid {
         if self.level() < levels::DIRECTORIES {
             return MIGRATING;
@@ -36,10 +36,12 @@ impl State {
         }
     }
 
-    /// True if a broker has a log dir that accepts new replicas (KIP-1066), or reports no log dirs at all.
+    /// True if a broker has a log directory that accepts new replicas (KIP-1066), or reports no log
+    /// directories at all.
     ///
-    /// The dynamic value `*` counts before the broker reports it. So it works as soon as it is acknowledged,
-    /// also for a broker that is down. Only the broker can tell the ids of paths.
+    /// A dynamic `cordoned.log.dirs=*` applies before the broker reports it, so that it takes effect as soon
+    /// as the change is acknowledged, even for a broker that is down. Other values need the broker's report,
+    /// because only the broker can map paths to directory ids.
     pub(crate) fn takes_replicas(&self, broker: &BrokerRegistration) -> bool {
         let setting = self.image.configs.broker(broker.id).get(CORDONED_DIRS);
         if self.level() >= levels::CORDONED_DIRS && setting.is_some_and(|dirs| dirs.trim() == "*") {
@@ -51,14 +53,15 @@ impl State {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Removes a broker from the in-sync sets of partitions in its failed log dirs, and the dirs from its
-    /// registration.
+    /// Removes a broker from the ISRs of the partitions in its failed log directories, and removes those
+    /// directories from its registration.
     pub(crate) fn dirs_failed(&mut self, broker: &BrokerRegistration, offline: &[Uuid], fenced: bool) {
         let failed: Vec<Uuid> = broker.log_dirs.iter().filter(|dir| offline.contains(dir)).copied().collect();
         if failed.is_empty() || self.state.level() < levels::DIRECTORIES {
             return;
         }
-        // Fencing in the same decision has removed the broker from all in-sync sets already.
+        // A fenced broker needs no change, because fencing has already removed it from all ISRs, possibly in
+        // this decision.
         if !fenced {
             let id = broker.id;
             let within = |partition: &ottla_metadata::Partition| {
@@ -71,8 +74,8 @@ impl DecisionBuilder<'_, '_> {
         self.change_registration(broker, |change| change.log_dirs = left);
     }
 
-    /// Records the log dirs that a broker reports for its replicas. A replica in an offline dir leaves the
-    /// in-sync set in the same decision.
+    /// Records the log directories that a broker reports for its replicas. A replica in an offline directory
+    /// leaves the ISR in the same decision.
     pub(crate) fn assign_replicas_to_dirs(
         &mut self,
         request: &AssignReplicasToDirsRequest,
@@ -99,7 +102,8 @@ impl DecisionBuilder<'_, '_> {
         }
         for (topic, index, dir) in moved {
             if broker.has_online_dir(dir) {
-                // A replica that has returned may be the leader that its partition lacks.
+                // An empty change runs an election, because a replica that is online again may be able to
+                // lead a leaderless partition.
                 self.change(&topic, index, |_| {});
             } else {
                 self.remove_from_isr(&topic, index, id, dir);
@@ -108,7 +112,7 @@ impl DecisionBuilder<'_, '_> {
         answer
     }
 
-    /// Records the log dir of one topic's replicas. Adds them to `moved`.
+    /// Records the log directory of one topic's replicas, and adds them to `moved`.
     fn assign_topic(
         &mut self,
         broker: NodeId,
@@ -139,12 +143,12 @@ impl DecisionBuilder<'_, '_> {
         answer
     }
 
-    /// Removes a replica from the in-sync set and from leadership: its log dir is offline, or its log is
+    /// Removes a replica from the ISR and from leadership, because its log directory is offline or its log is
     /// lost.
     ///
-    /// A replica in an offline dir comes back with the dir. So it stays eligible to lead until an unclean
-    /// shutdown of the broker. A lost log is usually empty when it comes back, even after a clean shutdown.
-    /// Such a replica must not be eligible.
+    /// A replica in an offline directory gets its records back with the directory, so it stays eligible to
+    /// lead until an unclean shutdown of the broker. A lost log is usually empty when it comes back, even
+    /// after a clean shutdown, so such a replica must not be eligible.
     fn remove_from_isr(&mut self, topic: &Topic, index: i32, broker: NodeId, dir: Uuid) {
         self.change_without(topic, index, broker, |change| {
             change.isr.retain(|node| *node != broker);

@@ -22,8 +22,8 @@ use crate::{
 // Election types of the request (KIP-460).
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// Maximum elections in one periodic decision. The rest follows in further decisions, so that requests are
-/// decided in between.
+/// Maximum number of elections in one periodic decision. The remaining ones follow in further decisions, so
+/// that requests can be handled in between.
 pub(crate) const MAX_ELECTIONS_PER_DECISION: usize = 1_000;
 
 impl DecisionBuilder<'_, '_> {

@@ -43,7 +43,7 @@ impl DecisionBuilder<'_, '_> {
             let level = update.max_version_level;
             let is_raft = *update.feature == *feature::KRAFT_VERSION;
             let refused = if !checked.insert((update.feature.as_str(), level, update.upgrade_type)) {
-                // A check looks at all nodes, so a repeated update does not get another one.
+                // Each check scans all nodes, so a repeated update is not checked again.
                 Ok(())
             } else if is_raft {
                 check_dynamic_quorum(level, kraft_version, &proposed).and_then(|()| {
@@ -84,7 +84,7 @@ impl DecisionBuilder<'_, '_> {
             self.facts.append(&mut facts);
         }
         let done = |update: &ottla_codec::messages::update_features_request::FeatureUpdateKey| {
-            // Kafka answers the message "NONE" for success, not null.
+            // On success, Kafka returns the message "NONE" rather than null.
             UpdatableFeatureResult::default()
                 .with_feature(update.feature.clone())
                 .with_error_message(Some(wire("NONE")))
@@ -132,7 +132,7 @@ impl DecisionBuilder<'_, '_> {
         if level > current && !validate_only {
             // The caller did not know that this node leads the quorum. When the caller retries, raft raises
             // the level first.
-            let why = "The quorum's own version has not changed yet.";
+            let why = "The quorum has not upgraded kraft.version yet. Retry the request.";
             return Err(ApiError::new(ErrorCode::NOT_CONTROLLER, why));
         }
         Ok(())
@@ -196,8 +196,8 @@ impl DecisionBuilder<'_, '_> {
         Some(format!("controller {unknown} has not registered, and may not support this feature"))
     }
 
-    /// True if eligible leader replicas are left from before the feature was disabled. Their leaders may have
-    /// committed records without them since.
+    /// True if partitions still list eligible leader replicas from before the feature was disabled. Those
+    /// lists are stale, because the leaders may since have committed records that these replicas lack.
     fn has_outdated_elr(&self) -> bool {
         let mut partitions = self.image().topics.iter().flat_map(|topic| topic.iter());
         !self.state.elr_enabled()
@@ -231,15 +231,15 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// Refuses a dynamic quorum while the cluster can still go back to a Kafka that cannot read its records.
-/// Kafka 3.9 has this rule, and Kafka 4.4 lacks it.
+/// Refuses a dynamic quorum while `metadata.version` still allows a downgrade to a Kafka release that cannot
+/// read its records. Kafka 3.9 has this rule, but Kafka 4.4 lacks it.
 fn check_dynamic_quorum(level: i16, current: i16, proposed: &BTreeMap<&str, i16>) -> Result<(), ApiError> {
     let Release { level: needed, name, .. } = DYNAMIC_QUORUM_NEEDS;
     let is_old = proposed.get(feature::METADATA_VERSION).is_some_and(|level| *level < needed);
     if is_old && current == 0 && level == 1 {
         let why = format!(
-            "It depends on metadata.version={needed} ({name}), and closes the way back to Kafka before 3.9. To \
-             accept that, run kafka-features.sh upgrade --release-version 3.9"
+            "It depends on metadata.version={needed} ({name}), and rules out a downgrade to Kafka before \
+             3.9. To accept that, run kafka-features.sh upgrade --release-version 3.9"
         );
         return refused(feature::KRAFT_VERSION, level, &why);
     }

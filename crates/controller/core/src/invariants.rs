@@ -3,7 +3,8 @@
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
 use ottla_metadata::Partition;
 
-/// Returns the invariant that a change breaks. A partition from Kafka's log may have broken one before.
+/// Returns the invariant that a change violates. A partition that was already invalid is ignored, because it
+/// may come from a metadata log that Kafka wrote.
 pub(crate) fn broken_by(old: &Partition, record: &PartitionChangeRecord) -> Option<&'static str> {
     let mut new = old.clone();
     new.apply(record);

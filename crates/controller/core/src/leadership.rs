@@ -1,6 +1,6 @@
-//! Rules for one partition. They turn the partition's old state and a requested change into a metadata
-//! record. The rules choose the leader, the in-sync set and the eligible leader replicas (KIP-455, KIP-704,
-//! KIP-858, KIP-966).
+//! Turns the current state of one partition and a requested change into a `PartitionChangeRecord`, like
+//! Kafka's `PartitionChangeBuilder`. This chooses the leader, the ISR and the eligible leader replicas, and
+//! completes reassignments (KIP-455, KIP-704, KIP-858, KIP-966).
 
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
 use ottla_metadata::{
@@ -30,7 +30,7 @@ pub(crate) enum Election {
 /// Configuration that the rules depend on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
-    /// `min.insync.replicas` of the topic. A partition with fewer replicas needs only those.
+    /// `min.insync.replicas` of the topic. For a partition with fewer replicas, their number applies instead.
     pub(crate) min_isr: usize,
     /// `unclean.leader.election.enable` of the topic.
     pub(crate) unclean_election: bool,
@@ -47,35 +47,37 @@ impl Rules {
     }
 }
 
-/// A requested change of one partition. [`Change::new`] requests nothing; callers then set the fields that
-/// shall differ.
+/// A requested change of one partition. [`Change::new`] starts from the current state, and callers then set
+/// the fields that should differ.
 pub(crate) struct Change<'a> {
     old: &'a Partition,
     rules: Rules,
-    /// True if a broker may lead this partition: the broker is active and the replica's log dir is online.
+    /// True if a broker may lead this partition: the broker is active and the replica's log directory is
+    /// online.
     may_lead: &'a dyn Fn(NodeId) -> bool,
-    /// Returns the log dir for a replica that has none recorded.
+    /// Returns the log directory for a replica that has none recorded.
     new_dir: &'a dyn Fn(NodeId) -> Uuid,
     /// Returns the number of replicas that cannot reach a broker. Elections avoid such brokers.
     pub(crate) cuts: &'a dyn Fn(NodeId) -> usize,
-    /// True if a broker, as leader, reports the sync that a reassignment waits for. Kafka's brokers do not.
+    /// True if a broker, when it leads, confirms that it has synced its log to disk, which a reassignment
+    /// waits for before it removes replicas. Kafka's brokers do not.
     pub(crate) reports_syncs: &'a dyn Fn(NodeId) -> bool,
-    /// True if a broker is active, even if its replica is withdrawn.
+    /// True if a broker is active, even if its replica has marked itself ineligible.
     pub(crate) is_active: &'a dyn Fn(NodeId) -> bool,
     /// True if a broker's process may have ended, although it is not fenced yet.
     pub(crate) may_be_dead: &'a dyn Fn(NodeId) -> bool,
-    /// True if a replica that stays has synced all committed records.
+    /// True if a replica that remains after the reassignment has synced all committed records to disk.
     pub(crate) is_synced: bool,
     /// True if the reassignment is cancelled. It then ends even if some remaining replicas are not in sync.
     pub(crate) is_cancelled: bool,
     /// Rule for the election, if the change needs an election.
     pub(crate) election: Election,
-    /// True if the last known leader must not lead just because it led last. Another log may be more
-    /// complete.
+    /// True if the last known leader must not be elected merely because it led last. The partition waits for
+    /// the replicas' reports instead, because another log may be more complete.
     pub(crate) waits_for_reports: bool,
     /// Active replica with the most complete log. It leads if no replica is known to have all records.
     pub(crate) most_complete: Option<NodeId>,
-    /// Requested in-sync set.
+    /// Requested ISR.
     pub(crate) isr: Vec<NodeId>,
     /// Requested replicas, preferred leader first.
     pub(crate) replicas: Vec<NodeId>,
@@ -87,7 +89,7 @@ pub(crate) struct Change<'a> {
     pub(crate) unclean: Option<NodeId>,
     /// Recovery state that the leader reports (KIP-704).
     pub(crate) recovery: LeaderRecoveryState,
-    /// Log dir to record for one replica.
+    /// Log directory to record for one replica.
     pub(crate) directory: Option<(NodeId, Uuid)>,
 }
 
@@ -137,20 +139,20 @@ impl<'a> Change<'a> {
         let successor = self.complete_reassignment();
         let mut elr = self.eligible();
         let is_unclean = self.elect(successor, &mut elr, &mut record);
-        // The minimum may have fallen to one while there was no leader. The new leader then commits alone.
+        // `min.insync.replicas` may have been lowered to one while there was no leader. The new leader then
+        // commits alone, so the other replicas cannot stay eligible.
         if !self.isr.is_empty() && (!self.rules.elr_enabled || self.isr.len() >= self.rules.min_isr) {
             elr.clear();
         }
         if record.leader == SAME_LEADER && old.replicas.iter().any(|node| !self.replicas.contains(node)) {
-            // Recording the same leader raises the leader epoch. So a removed replica cannot continue as a
-            // follower.
+            // Recording the same leader again bumps the leader epoch, so that a removed replica cannot
+            // continue as a follower.
             record.leader = old.leader;
         }
         if elr != old.elr {
             record.eligible_leader_replicas = Some(elr);
         }
-        // Without eligible leader replicas the in-sync set never becomes empty. Only its last members may
-        // lead again.
+        // Without the ELR feature, the ISR never becomes empty, because only its last members may lead again.
         if (!self.isr.is_empty() || self.rules.elr_enabled) && self.isr != old.isr {
             record.isr = Some(self.isr.clone());
         }
@@ -163,9 +165,10 @@ impl<'a> Change<'a> {
         (record != untouched).then_some(record)
     }
 
-    /// Completes the reassignment once all remaining replicas are in sync, and one has synced its log.
+    /// Completes the reassignment once all remaining replicas are in the ISR, and one of them has synced its
+    /// log to disk.
     ///
-    /// If only the sync is missing, returns the remaining replica that must lead and report it.
+    /// If only the sync is missing, returns the remaining replica that must become the leader and confirm it.
     fn complete_reassignment(&mut self) -> Option<NodeId> {
         if self.adding.is_empty() && self.removing.is_empty() {
             return None;
@@ -189,20 +192,21 @@ impl<'a> Change<'a> {
         None
     }
 
-    /// True if a running cancellation lets added replicas lead, because a `remaining` one has withdrawn. A
-    /// compacted log starts over only from a healthy leader, and all remaining logs may be damaged.
+    /// True if a cancelled reassignment must let the added replicas keep leading, because one of the
+    /// `remaining` replicas has marked itself ineligible to repair its log. A compacted log can only resync
+    /// from a healthy leader, and all remaining logs may be corrupt.
     fn awaits_repair(&self, remaining: &[NodeId]) -> bool {
         let repairs =
             |node: &NodeId| self.old.directory_of(*node) == Some(WITHDRAWN) && (self.is_active)(*node);
         self.old.is_cancelled() && remaining.iter().any(repairs)
     }
 
-    /// Returns the eligible leader replicas for the requested in-sync set; none while that set has `min_isr`
+    /// Returns the eligible leader replicas for the requested ISR; none if that ISR has at least `min_isr`
     /// members.
     ///
-    /// The feature may be disabled while the in-sync set is empty. Then the eligible replicas stay until one
-    /// of them leads. Only the eligible replicas have all committed records, because without a leader nothing
-    /// was committed since.
+    /// The feature can be disabled while the ISR is empty. The eligible replicas then stay until one of them
+    /// leads, because only they have all committed records: without a leader, nothing has been committed
+    /// since.
     fn eligible(&self) -> Vec<NodeId> {
         let left_over = self.old.isr.is_empty() && self.isr.is_empty();
         if (!self.rules.elr_enabled && !left_over) || self.isr.len() >= self.rules.min_isr {
@@ -280,7 +284,7 @@ impl<'a> Change<'a> {
         any.then(|| self.replicas.iter().copied().find(fit)).flatten()
     }
 
-    /// Raises the leader epoch when the in-sync set shrinks. Brokers before 3.6-IV0 expect this.
+    /// Bumps the leader epoch when the ISR shrinks, which brokers expect before `metadata.version` 3.6-IV0.
     fn bump_epoch_on_shrink(&self, record: &mut PartitionChangeRecord) {
         let shrinks = |isr: &Vec<NodeId>| self.old.isr.iter().any(|node| !isr.contains(node));
         if self.rules.level < levels::ISR_SHRINK_KEEPS_EPOCH
@@ -291,11 +295,13 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Records the [members](crate::members) that are neither in sync nor eligible after `record`. While the
-    /// partition has no leader, the last one comes first, because Kafka reads the list that way.
+    /// Updates the last known ELR: the [members](crate::members) that are in neither the ISR nor the ELR
+    /// after `record`. While the partition has no leader, the last leader comes first in the list, because
+    /// Kafka reads it that way.
     ///
-    /// After an election `with_consent`, the new leader's log defines what is committed. The former members
-    /// must then not displace its records.
+    /// `with_consent` means an unclean election that an operator has requested or enabled. The new leader's
+    /// log then defines what is committed, so the former members are dropped: their logs must not replace its
+    /// records in a later recovery.
     fn remember_members(&self, with_consent: bool, record: &mut PartitionChangeRecord) {
         let old = self.old;
         if !self.rules.elr_enabled {
@@ -315,7 +321,7 @@ impl<'a> Change<'a> {
         record.last_known_elr = (known != old.last_known_elr).then_some(known);
     }
 
-    /// Records changed replicas, their log dirs, and the progress of a reassignment.
+    /// Records changed replicas, their log directories, and the progress of a reassignment.
     fn assign(&self, record: &mut PartitionChangeRecord) {
         let old = self.old;
         if self.rules.level >= levels::DIRECTORIES

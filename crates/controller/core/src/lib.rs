@@ -1,12 +1,13 @@
 //! The cluster's controller: turns requests into metadata records and responses. Pure: no I/O, no clock, no
 //! random numbers of its own.
 //!
-//! [`Controller`] is a replicated [`Machine`]. The hard state is the metadata [`Image`], which every node
-//! derives from the log, plus this node's constant settings. The soft state is not replicated: the broker
-//! sessions and timers of the active controller. A [`Command`] carries a request as it came over the wire; an
-//! [`Answer`] carries the response.
+//! [`Controller`] is a replicated state [`Machine`]. Its hard state is the metadata [`Image`], which every
+//! node derives from the log, plus this node's static settings. Its soft state, such as broker sessions and
+//! timers, exists only on the active controller and is not replicated. A [`Command`] carries a request as it
+//! came over the wire, and an [`Answer`] carries the response.
 //!
-//! A *fact* is one metadata record that the controller decided and that the quorum commits.
+//! Handling one command is a *decision*. It reads the state and returns metadata records ([`Fact`]), which
+//! the quorum commits and every node applies.
 //!
 //! | Module | Concern |
 //! |---|---|
@@ -14,21 +15,21 @@
 //! | `controllers` | registration of controllers |
 //! | `topics` | create, delete, add partitions |
 //! | `placement` | choice of brokers for new replicas |
-//! | `leadership` | rules for one partition: leader, in-sync set, eligible leader replicas |
+//! | `leadership` | rules for one partition: leader, ISR, eligible leader replicas |
 //! | `partitions` | all partitions that one event changes |
-//! | `alter_partition` | in-sync sets that leaders report |
+//! | `alter_partition` | ISR changes that leaders request |
 //! | `elections` | elections that operators request, and periodic ones |
 //! | `members` | replicas that have received every committed record |
 //! | `recovery` | elections of the most complete log, if no replica is known to have all records |
 //! | `reach` | leaders that their followers cannot reach |
 //! | `reassign` | replicas that move between brokers |
-//! | `directories` | log dirs of replicas |
+//! | `directories` | log directories of replicas |
 //! | `acls` | access control lists |
 //! | `configs`, `features` | dynamic configuration, finalized features |
 //! | `releases` | levels of `metadata.version`, and what each level allows |
 //! | `scram`, `tokens` | credentials of users for SCRAM, delegation tokens |
 //! | `producer_ids` | blocks of producer ids |
-//! | `mirrors` | copies of other clusters |
+//! | `mirrors` | mirroring of other clusters |
 //! | `quotas` | quotas of clients |
 //! | `bootstrap` | first records of a new cluster |
 //! | `audit` | lines of the audit log about each decision |
@@ -88,12 +89,12 @@ pub use releases::{DIRECT_CLIENTS_NEED, ELR_NEEDS, LATEST, RELEASES, Release, SC
 pub use settings::{Settings, bootstrap_features, registration_request, supported_features};
 pub use topics::{MAX_PARTITIONS_PER_REQUEST, check_topic_name};
 
-/// Hard state: the committed metadata and this node's constants.
+/// Hard state: the committed metadata and this node's static settings.
 #[derive(Clone, Debug)]
 pub struct State {
     /// Metadata as of the last applied record.
     pub image: Image,
-    /// Constants that this node was started with.
+    /// Static settings that this node was started with.
     pub settings: Arc<Settings>,
     replaced_dirs: ReplacedDirs,
 }
@@ -125,7 +126,9 @@ impl State {
         facts
     }
 
-    /// Returns a number that changes with each record that a snapshot must follow at once.
+    /// Returns a counter that changes whenever the node must write a snapshot immediately. This is the case
+    /// when a deleted topic is restored with its old id, because Kafka loses a topic whose deletion and
+    /// restoration it replays together.
     #[must_use]
     pub fn forced_snapshots(&self) -> u64 {
         self.image.removed_topics.returns()
@@ -146,7 +149,7 @@ impl State {
     }
 }
 
-/// The controller's rules, as a replicated machine.
+/// The controller's logic, as a replicated state machine.
 #[derive(Debug)]
 pub struct Controller;
 
@@ -221,7 +224,7 @@ struct DecisionBuilder<'a, 'c> {
     changed: ChangedPartitions,
     /// Default rules of topics, read from the configuration at most once per decision.
     rules: Option<leadership::Rules>,
-    /// The client whose quota pays for new and deleted partitions. `None` if the command costs nothing.
+    /// The client whose quota is charged for created and deleted partitions. `None` if no quota applies.
     payer: Option<quotas::Payer>,
 }
 
@@ -335,8 +338,8 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// Returns the first 500 bytes of a topic name, for an error. A response may repeat the error for each
-/// partition.
+/// Truncates a topic name to 500 bytes for use in an error message, because a response may repeat the message
+/// for each partition.
 fn quoted(name: &str) -> &str {
     &name[..name.floor_char_boundary(500)]
 }

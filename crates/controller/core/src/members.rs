@@ -1,9 +1,9 @@
 //! The *members* of a partition: the replicas that have received every committed record (docs/adr/0081).
 //!
-//! They are the ISR, the eligible leader replicas (ELR), and the last known ELR of KIP-966, which has the
-//! replicas that left the other two sets by a crash. Nothing is committed while the ISR is below
-//! `min.insync.replicas`, so a replica that leaves in that time misses nothing. Unlike an eligible replica, a
-//! crashed one may have lost the end of its log.
+//! The members are the ISR, the eligible leader replicas (ELR), and the last known ELR of KIP-966, which
+//! holds the replicas that left the other two sets because of a crash. Nothing is committed while the ISR is
+//! below `min.insync.replicas`, so a replica that leaves during that time misses no committed record. Unlike
+//! an eligible replica, however, a crashed one may have lost the end of its log.
 
 use ottla_codec::{
     persisted::metadata::{ClearElrRecord, PartitionChangeRecord},
@@ -18,10 +18,10 @@ use crate::{
 };
 
 impl Rules {
-    /// True if a leader with the partition's ISR commits records.
+    /// True if the partition's ISR is large enough for its leader to commit records.
     ///
-    /// This repeats the leader's own rule, which does not count replicas that a reassignment is still
-    /// filling. Without the ELR feature, a leader on an older Kafka broker commits with any ISR.
+    /// This repeats the leader's own rule, which does not count the new replicas of a reassignment that are
+    /// still catching up. Without the ELR feature, a leader on an older Kafka broker commits with any ISR.
     pub(crate) fn can_commit(&self, partition: &Partition) -> bool {
         let required = self.min_isr.min(partition.replicas.len() - partition.newcomers().count());
         !partition.isr.is_empty() && (!self.elr_enabled || partition.isr.len() >= required)
@@ -29,8 +29,8 @@ impl Rules {
 
     /// Returns the members in the order of the replicas.
     ///
-    /// The two other sets count only while the ISR cannot commit. So a list that has outlasted a change of
-    /// `min.insync.replicas` is harmless.
+    /// The ELR and the last known ELR count only while the ISR is too small to commit, so stale entries from
+    /// before a change of `min.insync.replicas` are harmless.
     pub(crate) fn members(&self, partition: &Partition) -> Vec<NodeId> {
         let has_stalled = !self.can_commit(partition);
         let has_left =
@@ -42,8 +42,9 @@ impl Rules {
     /// Returns the ELR and the last known ELR that a partition has after a change of `min.insync.replicas`.
     /// `self` has the old value.
     ///
-    /// Kafka clears both sets. Here, they stay if the ISR is empty, because no other replica could lead
-    /// again. Otherwise the former eligible replicas remain members, until the ISR can commit.
+    /// Kafka clears both sets. Ottla keeps them if the ISR is empty, because the partition could otherwise
+    /// never get a leader again. If the ISR is not empty, the eligible replicas move to the last known ELR,
+    /// so that they remain members until the ISR can commit.
     pub(crate) fn after_new_minimum(&self, partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>) {
         if partition.isr.is_empty() {
             return (partition.elr.clone(), partition.last_known_elr.clone());

@@ -21,13 +21,14 @@ use uuid::Uuid;
 
 use crate::{DecisionBuilder, configs::own_state, quoted};
 
-/// Most mirrors of a cluster. A further one is refused.
+/// Maximum number of mirrors in a cluster.
 const MAX_MIRRORS: usize = 64;
 /// Maximum length in bytes of a mirror's name, and of its source's cluster id.
 const MAX_NAME: usize = 100;
-/// Least distance between the producer ids before and after the first mirror.
+/// Minimum amount by which the next producer id is advanced when the first mirror is created.
 const MIN_ID_JUMP: i64 = 1 << 40;
-/// Limit for the random part of that distance. The ids stay exact as numbers of JavaScript.
+/// Upper bound of the random amount that is added to that. It keeps producer ids exactly representable as
+/// JavaScript numbers.
 const ID_JUMP_SPREAD: u128 = 1 << 52;
 
 type Outcome = Result<(), ApiError>;
@@ -36,7 +37,7 @@ fn refusal(text: String) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, text)
 }
 
-/// Returns the outcome for a part of another command's response.
+/// Converts an error code and message from the response of a nested request into a result.
 fn outcome(code: i16, message: Option<&str>) -> Outcome {
     if code == 0 {
         Ok(())
@@ -46,7 +47,7 @@ fn outcome(code: i16, message: Option<&str>) -> Outcome {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Makes the whole change, or none of it.
+    /// Applies a change of a mirror atomically: on an error, no records are written.
     pub(crate) fn alter_mirror(&mut self, request: &OttlaAlterMirrorRequest) -> OttlaAlterMirrorResponse {
         let altered = from_json(&request.json).map_err(refusal).and_then(|it| self.change_mirror(it));
         let Err(error) = altered else { return OttlaAlterMirrorResponse::default() };
@@ -101,7 +102,7 @@ impl DecisionBuilder<'_, '_> {
     fn create_mirror(&mut self, name: &str, values: &Values, cluster_id: &str) -> Outcome {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
         if !(1..=MAX_NAME).contains(&name.len()) || !name.bytes().all(is_allowed) {
-            return Err(refusal(format!("a mirror's name has 1 to {MAX_NAME} letters, digits, - and _")));
+            return Err(refusal(format!("a mirror name needs 1 to {MAX_NAME} letters, digits, - and _")));
         }
         if cluster_id.len() > MAX_NAME {
             return Err(refusal(format!("the source's cluster id is longer than {MAX_NAME} bytes")));
@@ -124,12 +125,12 @@ impl DecisionBuilder<'_, '_> {
         };
         let id = broker.id;
         Err(refusal(format!(
-            "broker {id} runs Kafka, which would write into the copies. Move it to Ottla first"
+            "broker {id} runs Kafka, which would write into mirror topics. Move it to Ottla first"
         )))
     }
 
-    /// Moves the next producer id far from those of any source. Otherwise the first batch of a new producer
-    /// could count as the duplicate of a copied one.
+    /// Advances the next producer id far beyond the ids of any source cluster. Otherwise, a new local
+    /// producer could get the id of a mirrored one, and its first batch could be taken for a duplicate.
     fn separate_producer_ids(&mut self) -> Outcome {
         if OLD_PRODUCER_IDS.is_set(self.defaults()) {
             return Ok(());
@@ -165,7 +166,7 @@ impl DecisionBuilder<'_, '_> {
         for (topic, configs) in state.image.configs.iter() {
             let Some(copy) = TOPIC.get(configs)?.filter(|copy| copy.name == name) else { continue };
             if copy.state.is_read_only() {
-                return Err(refusal(format!("the topic {} is still a copy. Use --stop first", topic.name)));
+                return Err(refusal(format!("the topic {} is still mirrored. Use --stop first", topic.name)));
             }
             self.write_state(topic, stored::release(configs)?)?;
         }

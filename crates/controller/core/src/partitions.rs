@@ -15,15 +15,15 @@ use crate::{
     recovery::Recovery,
 };
 
-/// Configuration key that allows unclean elections.
+/// The setting that allows unclean leader elections.
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
-/// The partitions that an event affects, and the broker that fails or returns with this event.
+/// The partitions that an event affects, and the broker that becomes unavailable or available through it.
 #[derive(Clone, Copy)]
 pub(crate) struct Affected<'a> {
     /// True if the event affects the partition.
     pub(crate) which: &'a dyn Fn(&Partition) -> bool,
-    /// Broker that leaves all in-sync sets and may not lead.
+    /// Broker that leaves all ISRs and may not lead.
     pub(crate) without: Option<NodeId>,
     /// True if `without` may have lost records of the partition. Then this broker also leaves the eligible
     /// leader replicas.
@@ -35,7 +35,7 @@ pub(crate) struct Affected<'a> {
 }
 
 impl<'a> Affected<'a> {
-    /// Selects partitions. No broker fails or returns.
+    /// Selects partitions for an event that does not change the availability of any broker.
     pub(crate) fn which(which: &'a dyn Fn(&Partition) -> bool) -> Self {
         Self { which, without: None, unclean: &|_| false, back: None, limit: usize::MAX }
     }
@@ -90,7 +90,7 @@ impl State {
     }
 }
 
-/// True if the log dir that holds a broker's replica is online, or not known yet.
+/// True if the log directory that holds a broker's replica is online, or not known yet.
 pub(crate) fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> bool {
     let dir = partition.directory_of(node);
     dir.is_none_or(|dir| image.broker(node).is_some_and(|broker| broker.has_online_dir(dir)))
@@ -98,8 +98,8 @@ pub(crate) fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> 
 
 /// True if the state of a replica's log allows it to become or stay the leader.
 ///
-/// A withdrawn replica that has won an election stays the leader, because its broker can report the end of
-/// the withdrawal only after it has learned of the election.
+/// A replica that won an election while it was marked ineligible ([`WITHDRAWN`]) stays the leader, because
+/// its broker can clear the mark only after it has learned of the election.
 fn log_may_lead(
     image: &Image,
     reports: &Recovery,
@@ -144,8 +144,8 @@ impl DecisionBuilder<'_, '_> {
         self.change_where(topic, index, |node| node != without, intent)
     }
 
-    /// Changes one partition, and remembers its new state for the rest of the decision. Only the brokers that
-    /// `may` picks can lead.
+    /// Changes one partition, and remembers its new state for the rest of the decision. Only brokers for
+    /// which `may` returns true can lead.
     pub(crate) fn change_where(
         &mut self,
         topic: &Topic,

@@ -74,7 +74,8 @@ fn shuffle<T>(items: &mut [T], rng: &mut dyn FnMut() -> u64) {
     }
 }
 
-/// Brokers in turn, each at most once per partition. Every partition starts one broker further.
+/// Yields brokers round-robin, each at most once per partition. Each partition starts one broker later than
+/// the previous one.
 #[derive(Default)]
 struct Ring {
     ids: Vec<NodeId>,

@@ -19,21 +19,22 @@ use crate::{Answer, Command, DecisionBuilder};
 
 /// Maximum number of values that one request may change, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
-/// Maximum bytes of a client id that select its quota. The rest is ignored, because each topic hashes the id.
+/// Maximum bytes of a client id that are used to look up its quota. The rest is ignored, because the id is
+/// hashed again for each topic of a request.
 const MAX_CLIENT_ID: usize = 1000;
 
 /// Names of a quota's entity by type. `None` stands for the default entity of the type.
 type Entity<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
-/// The client whose quota pays for a command.
+/// The client whose quota is charged for a command.
 pub(crate) struct Payer {
     client: Requester,
     window: Window,
-    /// The throttle time for the answer.
+    /// The throttle time for the response.
     throttle_ms: i32,
 }
 
-/// The number that a quota accepts.
+/// The kind of value that a quota accepts.
 #[derive(Clone, Copy)]
 enum Number {
     Any,
@@ -42,7 +43,7 @@ enum Number {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Carries out a command for a client, whose quota pays for new and deleted partitions.
+    /// Runs a command, and charges the partitions that it creates or deletes to the client's quota.
     pub(crate) fn carry_out_metered(&mut self, mut client: Requester, command: Command) -> Option<Answer> {
         client.client_id.truncate(client.client_id.floor_char_boundary(MAX_CLIENT_ID));
         let config = &self.state.settings.config.controller;
@@ -59,7 +60,7 @@ impl DecisionBuilder<'_, '_> {
         Some(answer)
     }
 
-    /// Takes the permission for new or deleted partitions from the quota of the client.
+    /// Charges created or deleted partitions to the client's quota.
     ///
     /// # Errors
     /// THROTTLING_QUOTA_EXCEEDED if the client has used up its quota.

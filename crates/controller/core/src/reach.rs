@@ -1,8 +1,11 @@
-//! Leaders that their followers cannot reach, although their heartbeats arrive (ADR 0048).
+//! Handles leaders that their followers cannot reach, although the controller still gets their heartbeats
+//! (ADR 0048).
 //!
-//! Each heartbeat names the brokers that its sender cannot reach. The controller then elects another in-sync
-//! replica, or removes the followers that are cut off. Both changes are as safe as those for a fenced broker.
-//! As in Kafka, a leader stays if it has records with `acks=1` that its followers lack.
+//! Such a leader is never fenced, so in Kafka it drops its followers from the ISR and writes with `acks=all`
+//! stop. In Ottla, each heartbeat lists the brokers that its sender cannot reach. The controller then either
+//! hands leadership over to another in-sync replica, or removes the affected followers from the ISR. Both
+//! changes are as safe as those for a fenced broker. As in Kafka, the leader stays if it has records written
+//! with `acks=1` that its followers lack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,25 +20,26 @@ use crate::{
     partitions::{dir_online, topics_with},
 };
 
-/// The cut links between brokers.
+/// The broken network links between brokers, according to their heartbeats.
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
-    /// For each broker with a cut link, the brokers that it cannot reach.
+    /// For each broker with a broken link, the brokers that it cannot reach.
     reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// The leaders that an in-sync follower cannot reach, as of this metadata offset. One report can name
-    /// hundreds of brokers, and their heartbeats must not each scan all partitions.
+    /// Cache of the leaders that an in-sync follower cannot reach, valid for this metadata offset. One report
+    /// can name hundreds of brokers, and without the cache each of their heartbeats would scan all
+    /// partitions.
     cut_leaders: Option<(Offset, BTreeSet<NodeId>)>,
-    /// The brokers that have handed over, each with the time until which it stays out of in-sync sets, and
-    /// the offset of the last record of the hand-over.
+    /// The brokers whose leadership was handed over, each with the time until which it is kept out of ISRs,
+    /// and the offset of the last metadata record of the handover.
     deposed: BTreeMap<NodeId, (Millis, Offset)>,
 }
 
-/// A change that lets a partition take writes again.
+/// A change that lets a partition accept writes again.
 #[derive(Debug, PartialEq, Eq)]
 enum Remedy {
-    /// This in-sync replica leads.
+    /// This in-sync replica becomes the leader.
     HandOver(NodeId),
-    /// Only these replicas stay in sync.
+    /// The ISR shrinks to these replicas.
     Shrink(Vec<NodeId>),
 }
 
@@ -88,16 +92,19 @@ impl Reach {
         if kept.len() == isr.len() {
             return None;
         }
-        // Each hand-over gains a follower, so the same reports never move the leadership back.
+        // The successor must be reachable by more replicas than the leader, so that the same reports never
+        // move the leadership back.
         let gains = |to: NodeId| support(to) >= min_isr.max(support(leader) + 1);
-        // The leader does not probe its successors, so only the followers that are cut off can vouch for one.
+        // The leader does not probe possible successors. Only the followers that cannot reach the leader do,
+        // so only they can confirm that a successor is reachable.
         let is_vouched_for = |to: NodeId| {
             let mut cut_off =
                 live.iter().filter(|from| **from != to && self.is_cut(**from, leader)).peekable();
             cut_off.peek().is_none() || cut_off.any(|from| !self.is_cut(*from, to))
         };
         let is_better = |to: &NodeId| isr.contains(to) && gains(*to) && is_vouched_for(*to);
-        // A link is often cut in both directions, but only the follower's side has noticed.
+        // On a tie, avoid a successor that cannot reach the old leader: a link is often broken in both
+        // directions, although only the follower has noticed.
         let rank = |to: &NodeId| (live.len() - support(*to), self.is_cut(*to, leader));
         match live.iter().copied().filter(is_better).min_by_key(rank) {
             Some(to) if kept.len() < min_isr || 2 * support(leader) < live.len() => {
@@ -109,10 +116,11 @@ impl Reach {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Stores the report of a heartbeat, and tells the broker the terms of its session.
+    /// Stores the connectivity report of a heartbeat, and adds the [`SessionGrant`] to the response.
     ///
-    /// If `is_steady`, also mends the partitions that the broker leads. Only the leader's own heartbeats do
-    /// that, so the followers of a dead or paused leader stay in sync.
+    /// If the broker's heartbeats arrive regularly (`is_steady`), this also applies a [`Remedy`] to its
+    /// partitions that have followers that cannot reach it. Only the leader's own heartbeats trigger that, so
+    /// the followers of a dead or paused leader stay in the ISR.
     pub(crate) fn note_reach(
         &mut self,
         request: &BrokerHeartbeatRequest,
@@ -123,7 +131,8 @@ impl DecisionBuilder<'_, '_> {
         let report = request.unknown_tagged_fields.get(&STANDING_TAG).and_then(|it| ReachReport::decode(it));
         let Some(report) = report else { return self.soft.reach.forget(id) };
         self.soft.reach.report(id, report.unreachable.clone());
-        // The image does not show the other changes of this decision yet.
+        // Wait for the next heartbeat if this decision already has records, because the image does not show
+        // them yet.
         let is_unreachable = is_steady
             && self.facts.is_empty()
             && self.soft.reach.is_cut_leader(id, &self.state.image, self.state.next_offset());
@@ -139,8 +148,9 @@ impl DecisionBuilder<'_, '_> {
         response.unknown_tagged_fields.insert(STANDING_TAG, grant.encode());
     }
 
-    /// Keeps a leader that has just handed over out of the requested in-sync set, if enough others are in
-    /// sync. If its link drops only large packets, it would join, and then stall the writes a second time.
+    /// Keeps a broker that has just handed over its leadership out of the requested ISR, if enough other
+    /// replicas are in sync. If its link drops only large packets, it could otherwise rejoin and stall writes
+    /// a second time.
     pub(crate) fn without_deposed(
         &mut self,
         topic: &Topic,
@@ -176,7 +186,7 @@ impl DecisionBuilder<'_, '_> {
                 let live: Vec<NodeId> = partition.replicas.iter().copied().filter(is_live).collect();
                 let min_isr = min_isr.min(partition.replicas.len());
                 match self.soft.reach.remedy(leader, &partition.isr, &live, min_isr) {
-                    // The old leader may not reach the new one.
+                    // The old leader also leaves the ISR, because it may be unable to reach the new one.
                     Some(Remedy::HandOver(to)) if may_hand_over => {
                         self.change_where(
                             topic,

@@ -25,11 +25,13 @@ pub(crate) fn without(from: &[NodeId], what: &[NodeId]) -> Vec<NodeId> {
     from.iter().filter(|node| !what.contains(node)).copied().collect()
 }
 
-/// Checks a cancellation of the balancer, whose survey may be out of date.
+/// Checks that a cancellation by the balancer is still safe, because the balancer's snapshot of the cluster
+/// may be out of date.
 fn check_safe_cancel(partition: &Partition, min_isr: usize) -> Result<(), ApiError> {
     let factor = without(&partition.replicas, &partition.removing_replicas).len();
     let in_sync = without(&partition.isr, &partition.adding_replicas).len();
-    // After a change of target, earlier new replicas count as old. A cancellation would keep them.
+    // After the target of a reassignment has changed, the replicas that were added for the earlier target
+    // count as original replicas, so a cancellation would keep them.
     let why = if without(&partition.replicas, &partition.adding_replicas).len() != factor {
         "The cancellation would change the replication factor."
     } else if is_moving(partition) && in_sync < min_isr.min(factor).min(partition.isr.len()).max(1) {
@@ -127,7 +129,8 @@ impl DecisionBuilder<'_, '_> {
         let mut adding = without(target, &partition.replicas);
         removing.sort_unstable();
         adding.sort_unstable();
-        // Kafka would have completed this reassignment already, so none of it carries over.
+        // A reassignment that only waits for the leader's sync, or that is cancelled, would already be over
+        // in Kafka, so the new one inherits nothing from it.
         let is_over = partition.awaits_sync() || partition.is_cancelled();
         self.change(topic, index, |change| {
             change.election = Election::Online;
@@ -154,7 +157,7 @@ impl DecisionBuilder<'_, '_> {
         let Some(first) = replicas.first() else {
             return refuse("Invalid replica assignment: addingReplicas contains all replicas.".into());
         };
-        // If the reassignment has added all in-sync replicas, the earlier ones may lack committed records.
+        // If the ISR consists only of added replicas, the original replicas may lack committed records.
         if is_unclean && !self.rules(topic).unclean_election {
             return refuse(format!(
                 "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \

@@ -1,8 +1,8 @@
 //! Unclean recovery: elects the most complete log if no available replica is known to have all committed
 //! records (KIP-966, docs/adr/0081).
 //!
-//! Brokers report their logs without a leader in each heartbeat. So the reports are soft state, and a new
-//! controller has them after one heartbeat interval.
+//! In each heartbeat, a broker reports the state of its logs for all leaderless partitions. The reports can
+//! therefore be soft state: a new controller has them all after one heartbeat interval.
 
 mod choice;
 #[cfg(test)]
@@ -35,7 +35,7 @@ pub(crate) struct Recovery {
     /// Brokers whose process seems to have ended since their last heartbeat, and those that have not sent one
     /// to this controller yet.
     suspects: BTreeSet<NodeId>,
-    /// Leader epoch of each partition that waits for absent replicas, and the begin of the wait.
+    /// For each partition that waits for absent replicas, its leader epoch and the time when the wait began.
     waiting: BTreeMap<TopicPartitionId, (LeaderEpoch, Millis)>,
 }
 
@@ -45,13 +45,13 @@ impl Recovery {
         Self { suspects: image.alive_brokers().map(|broker| broker.id).collect(), ..Self::default() }
     }
 
-    /// True if the broker may have ended although it is not fenced. Electing it uncleanly would give up the
-    /// records of other replicas, and serve no client.
+    /// True if the broker may be dead although it is not fenced. Electing it uncleanly would discard the
+    /// records of other replicas without serving any client.
     pub(crate) fn may_be_dead(&self, node: NodeId) -> bool {
         self.suspects.contains(&node)
     }
 
-    /// Notes a sign that a broker has ended. Its next heartbeat refutes that.
+    /// Marks a broker as possibly dead until its next heartbeat.
     pub(crate) fn suspect(&mut self, node: NodeId) {
         self.suspects.insert(node);
     }
@@ -84,7 +84,8 @@ impl Recovery {
         partition.replicas.len() > 1 && report.is_some_and(|report| report.loss.is_some())
     }
 
-    /// True if the log of the last known leader can be compared with other logs.
+    /// True if the election should wait for reports, because the log of the last known leader can be compared
+    /// with the logs of other replicas.
     pub(crate) fn is_awaited(&self, partition: &Partition) -> bool {
         partition.replicas.len() > 1
             && partition.last_known_leader().is_none_or(|last| !self.cannot_report(last))
@@ -92,7 +93,7 @@ impl Recovery {
 }
 
 impl DecisionBuilder<'_, '_> {
-    /// Stores the reports of a heartbeat, and plans a recovery if they can lead to an election.
+    /// Stores the log reports of a heartbeat, and schedules a recovery if they can lead to an election.
     pub(crate) fn note_reports(&mut self, broker: &BrokerRegistration, request: &BrokerHeartbeatRequest) {
         let field = request.unknown_tagged_fields.get(&REPORTS_TAG);
         let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
@@ -103,7 +104,8 @@ impl DecisionBuilder<'_, '_> {
             self.soft.recovery.suspects.remove(&broker.id);
         }
         let is_first = self.soft.recovery.reports.insert(broker.id, reports).is_none();
-        // A new controller learns only now whether a last known leader can report.
+        // A new controller learns only from the first heartbeat that a broker cannot report. Partitions that
+        // this broker led last then need not wait any longer.
         if has_reports || (is_first && !broker.fenced && field.is_none()) {
             self.soft.timers.set(Timer::Recover, self.ctx.now);
         }
@@ -114,7 +116,8 @@ impl DecisionBuilder<'_, '_> {
         let state = self.state;
         let now = self.ctx.now;
         let timeout_ms = state.settings.config.controller.unclean_recovery_timeout_ms;
-        // The only replica of a partition needs a recovery only if its log is closed.
+        // A partition with a single replica needs a recovery only if its log is closed, which means that its
+        // files contradict its checkpoint. The replica is then marked ineligible.
         let leaderless =
             |it: &Partition| !it.has_leader() && (it.replicas.len() > 1 || it.directories == [WITHDRAWN]);
         let before = std::mem::take(&mut self.soft.recovery.waiting);
@@ -126,7 +129,8 @@ impl DecisionBuilder<'_, '_> {
                 let since = since.map_or(now, |(_, since)| *since);
                 let ballot = self.ballot(id, partition, rules);
                 let has_reports = ballot.has_reports();
-                // A suspected broker is awaited until it sends a heartbeat or is fenced.
+                // The timeout does not apply to a broker that may be dead: the election waits until it sends
+                // a heartbeat or is fenced.
                 let is_in_doubt =
                     |node: &NodeId| state.is_active(*node) && self.soft.recovery.may_be_dead(*node);
                 let has_timed_out =
@@ -159,7 +163,8 @@ impl DecisionBuilder<'_, '_> {
         let recovery = &self.soft.recovery;
         let presence = |node| match recovery.report(node, id, partition) {
             _ if !self.state.is_active(node) || recovery.may_be_dead(node) => Presence::Absent,
-            // A broken replica stays withdrawn until a leader has refilled it.
+            // A replica that has lost records stays marked ineligible until it has resynced from a leader, so
+            // its report must count despite the mark.
             Some(report) if report.loss.is_some() && partition.directory_of(node) == Some(WITHDRAWN) => {
                 Presence::Reported(report)
             }

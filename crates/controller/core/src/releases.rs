@@ -22,15 +22,15 @@ pub(crate) mod levels {
     pub(crate) const CONTROLLED_SHUTDOWN: i16 = 7;
     /// 3.5-IV2: the metadata has credentials for SCRAM.
     pub(crate) const SCRAM: i16 = 11;
-    /// 3.6-IV0: an in-sync set can shrink without a new leader epoch.
+    /// 3.6-IV0: the ISR can shrink without a new leader epoch.
     pub(crate) const ISR_SHRINK_KEEPS_EPOCH: i16 = 12;
     /// 3.6-IV2: the metadata has delegation tokens.
     pub(crate) const DELEGATION_TOKENS: i16 = 14;
     /// 3.7-IV0: controllers register.
     pub(crate) const CONTROLLER_REGISTRATION: i16 = 15;
-    /// 3.7-IV2: partitions name the log dirs of their replicas.
+    /// 3.7-IV2: partitions record the log directories of their replicas.
     pub(crate) const DIRECTORIES: i16 = ottla_metadata::directory::LEVEL;
-    /// 4.3-IV0: a registration names log dirs that accept no new replicas.
+    /// 4.3-IV0: a registration lists the log directories that accept no new replicas.
     pub(crate) const CORDONED_DIRS: i16 = ottla_metadata::directory::CORDON_LEVEL;
     /// 4.4-IV1: ACLs can name ranges of addresses.
     pub(crate) const ACL_RANGES: i16 = 32;
@@ -47,7 +47,7 @@ pub const SCRAM_NEEDS: Release = release(levels::SCRAM, "3.5-IV2", true);
 /// First level of `metadata.version` at which controllers register, so that clients find them (KIP-919).
 pub const DIRECT_CLIENTS_NEED: Release = release(levels::CONTROLLER_REGISTRATION, "3.7-IV0", true);
 
-/// First level of `metadata.version` whose Kafka reads the records of a dynamic quorum (KIP-853).
+/// First level of `metadata.version` whose Kafka release can read the records of a dynamic quorum (KIP-853).
 pub(crate) const DYNAMIC_QUORUM_NEEDS: Release = release(21, "3.9-IV0", false);
 
 const fn release(level: i16, name: &'static str, changed: bool) -> Release {
@@ -88,8 +88,8 @@ pub const RELEASES: [Release; 27] = [
 /// The newest supported level.
 pub const LATEST: Release = RELEASES[RELEASES.len() - 1];
 
-/// Features that a new cluster begins with: name, first level of `metadata.version`, and feature level. Of
-/// several rows for one feature, the first that fits counts.
+/// The features of a new cluster, as name, minimum level of `metadata.version`, and feature level. If a
+/// feature has several rows, the first one that matches applies.
 const FEATURES: [(&str, i16, i16); 6] = [
     (feature::ELIGIBLE_LEADER_REPLICAS_VERSION, 26, 1),
     (feature::GROUP_VERSION, 22, 1),

@@ -31,7 +31,7 @@ impl DecisionBuilder<'_, '_> {
             outcomes
                 .entry(user)
                 .and_modify(|known: &mut Result<MetadataRecord, ApiError>| {
-                    // An earlier error of the user stays.
+                    // If the user already has an error, that error is kept.
                     if known.is_ok() {
                         *known = Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, twice));
                     }

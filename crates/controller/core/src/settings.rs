@@ -1,4 +1,4 @@
-//! Constants of this node.
+//! The static settings of this node, and the feature levels that it supports.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::{LATEST, RELEASES};
 
-/// Settings that the controller needs and that are not in the metadata log. Read once at start.
+/// Settings that the controller needs and that are not in the metadata log. Read once at startup.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Node id of this controller.

@@ -20,7 +20,7 @@ impl State {
     /// Returns `delegation.token.secret.key`.
     ///
     /// # Errors
-    /// The cluster has no delegation tokens.
+    /// Delegation tokens are disabled, or `metadata.version` is too old for them.
     fn token_secret(&self) -> Result<String, ErrorCode> {
         let secret = self.settings.config.tokens.secret_text();
         let secret = secret.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
@@ -137,8 +137,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Removes the tokens that have expired, and schedules the next time. Does nothing if the cluster has no
-    /// tokens.
+    /// Removes the tokens that have expired, and schedules the next check. Does nothing if delegation tokens
+    /// are disabled.
     pub(crate) fn remove_expired_tokens(&mut self) {
         if self.state.token_secret() == Err(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED) {
             return;

@@ -1,4 +1,4 @@
-//! Topics: creation, deletion, more partitions.
+//! Creation and deletion of topics, and the addition of partitions.
 
 mod create;
 mod delete;
@@ -131,8 +131,8 @@ impl DecisionBuilder<'_, '_> {
 }
 
 /// Returns the replica count of a topic's first partition, as Kafka does for new partitions. Unlike in Kafka,
-/// replicas that a reassignment removes do not count. The balancer starts moves that the sender does not
-/// know.
+/// replicas that a reassignment is removing do not count, because the balancer starts reassignments that the
+/// client does not know about.
 fn replication_factor(topic: &Topic) -> usize {
     topic
         .partitions

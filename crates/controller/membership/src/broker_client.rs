@@ -1,4 +1,4 @@
-//! The client with which this broker asks other brokers.
+//! The client that this broker uses to send requests to other brokers.
 
 use std::sync::Arc;
 

@@ -54,9 +54,12 @@ pub fn follow_leader(
     receiver
 }
 
-/// Returns the address of a controller. In a static quorum, `controller.quorum.voters` decides. Otherwise the
-/// address comes from the list of voters, else from the controller's registration, else from that key. The
-/// registration may be that of a replaced process, and a new leader may have none yet.
+/// Returns the address of a controller.
+///
+/// In a static quorum, the address comes from `controller.quorum.voters`. Otherwise it comes from the
+/// quorum's list of voters, with the controller's registration and then that setting as fallbacks. The
+/// registration is not the first choice because it may belong to a replaced process, and a new leader may not
+/// have registered yet.
 fn address(
     config: &BrokerConfig,
     image: &ImageCell,
@@ -81,8 +84,8 @@ fn address(
         .or_else(|| configured().map(|at| ControllerAddress { id, host: (*at.host).into(), port: at.port }))
 }
 
-/// Returns the endpoint of a registered controller on the first of the controllers' listeners. Connections
-/// use the login and the TLS settings of this listener.
+/// Returns a registered controller's endpoint for the first name in `controller.listener.names`. Connections
+/// to controllers use the authentication and TLS settings of that listener.
 pub(crate) fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId) -> Option<&'a Endpoint> {
     let name = config.listeners.controllers.first()?;
     image.controllers.get(&id)?.listeners.iter().find(|at| *at.name == **name)

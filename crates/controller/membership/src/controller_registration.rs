@@ -18,13 +18,13 @@ use uuid::Uuid;
 
 use crate::controller::ActiveController;
 
-/// Wait before the next attempt to register.
+/// Backoff between attempts to register.
 const BACKOFF: Backoff = Backoff::from_millis(100, 2_000);
-/// Longest wait for the announcement of a stop. Afterwards, the controller stops without it.
+/// Timeout for announcing a shutdown. After that, the controller shuts down without the announcement.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Registers this controller with the active controller. Returns when the metadata image has the
-/// registration. `incarnation` identifies this start of the process.
+/// Registers this controller with the active controller, and returns when the registration appears in the
+/// metadata image. `incarnation` identifies this run of the process.
 pub fn register(
     node_id: i32,
     incarnation: Uuid,
@@ -70,15 +70,17 @@ fn has_registration(image: &Image, node_id: i32, incarnation: Uuid) -> bool {
     image.controllers.get(&node_id).is_some_and(|known| known.incarnation_id == incarnation)
 }
 
-/// True if the image is newer than the start of this controller. An old `metadata.version` has no
-/// registrations of controllers, so it is then enough to know a leader.
+/// True if the image is newer than this controller's startup, as shown by its own registration. With a
+/// `metadata.version` that predates controller registrations, it is enough to know a leader.
 pub fn has_caught_up(image: &Image, node_id: i32, incarnation: Uuid, has_leader: bool) -> bool {
     let is_old = (1..DIRECT_CLIENTS_NEED.level).contains(&image.feature_level(feature::METADATA_VERSION));
     if is_old { has_leader } else { has_registration(image, node_id, incarnation) }
 }
 
-/// Registers this controller without an incarnation id, so that no node reports it as unreachable (ADR 0046).
-/// The only controller announces nothing, because its brokers must report the outage.
+/// Announces a shutdown by registering this controller without an incarnation id, so that no node reports it
+/// as unreachable (ADR 0046).
+///
+/// A cluster's only controller announces nothing, because its brokers must report the outage.
 pub fn announce_stop(incarnation: Uuid, controller: &ActiveController) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let access = controller.access();

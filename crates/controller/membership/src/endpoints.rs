@@ -38,7 +38,8 @@ pub fn of_controller(config: &BrokerConfig, open: &Ports) -> Vec<Endpoint> {
         let is_first = listeners.controllers.first() == Some(name);
         let own_voter = config.quorum.voters.iter().find(|voter| is_first && voter.id == config.node_id);
         Some(match own_voter {
-            // The other nodes use this address already. They may be unable to resolve the host's own name.
+            // Advertise the voter's configured address, which the other nodes already use. They may be unable
+            // to resolve this machine's host name.
             Some(voter) if is_wildcard(&at.host) && !is_wildcard(&voter.host) => {
                 let at =
                     ottla_config::Endpoint { name: name.clone(), host: voter.host.clone(), port: voter.port };
@@ -61,8 +62,8 @@ fn endpoint(
     at: &ottla_config::Endpoint,
     use_host_name: bool,
 ) -> Endpoint {
-    // Without `advertised.listeners`, this is the address of the listener. It may be open on another port, if
-    // a dynamic address was in use.
+    // Without `advertised.listeners`, `at` is the listener's own address. The listener may be bound to a
+    // different port than `at` names, if a dynamically configured address was already in use.
     let is_own = config.listeners.listeners.iter().any(|listener| listener.endpoint == *at);
     let port = match open.get(at.name.as_str()) {
         Some(port) if at.port == 0 || is_own => *port,

@@ -1,4 +1,4 @@
-//! Decides when failed log dirs end the process (KIP-858).
+//! Decides when failed log directories require the process to exit (KIP-858).
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -6,10 +6,10 @@ use ottla_config::{BrokerConfig, Settings};
 use ottla_replica_manager::ReplicaManager;
 use tokio::{sync::watch, time::Instant};
 
-/// Time between two checks of the log dirs while a heartbeat has no answer.
+/// Interval between checks of the log directories while a heartbeat is waiting for its response.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Watches the log dirs of a broker.
+/// Watches the log directories of a broker.
 pub struct DirWatch {
     replicas: Arc<ReplicaManager>,
     changed: watch::Receiver<usize>,
@@ -17,14 +17,14 @@ pub struct DirWatch {
     metadata: PathBuf,
     /// `log.dir.failure.timeout.ms`.
     timeout: Duration,
-    /// Number of failed dirs that the controller knows.
+    /// Number of failed directories that have been reported to the controller.
     reported: usize,
-    /// Time when this node first noticed a failed dir that the controller does not know yet.
+    /// When this node first noticed a failed directory that has not been reported to the controller yet.
     unreported_since: Option<Instant>,
 }
 
 impl DirWatch {
-    /// Watches the log dirs of these replicas. `metadata` is the path of the log dir with the metadata log.
+    /// Watches the log directories of these replicas. `metadata` is the one that holds the metadata log.
     pub fn new(
         replicas: Arc<ReplicaManager>,
         config: &BrokerConfig,
@@ -43,19 +43,19 @@ impl DirWatch {
         }
     }
 
-    /// Returns after a log dir has failed.
+    /// Waits until a log directory fails.
     pub async fn failed(&mut self) {
         if self.changed.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Notes that a heartbeat has reported this number of failed dirs to the controller.
+    /// Records that a heartbeat has reported this number of failed directories to the controller.
     pub fn reported(&mut self, dirs: usize) {
         self.reported = self.reported.max(dirs);
     }
 
-    /// Waits until the process has to end. Returns the reason.
+    /// Waits until the process has to exit, and returns the reason.
     pub async fn until_fatal(&mut self) -> String {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -65,7 +65,7 @@ impl DirWatch {
         }
     }
 
-    /// Returns the reason to end the process, in Kafka's words. `None` if the process can continue.
+    /// Returns the reason why the process has to exit, in Kafka's words, or `None` if it can continue.
     pub fn fatal(&mut self, now: Instant) -> Option<String> {
         let failed = self.replicas.failed_dirs();
         if failed >= self.all.len() {

@@ -1,10 +1,11 @@
-//! The metadata feed: brokers without the controller role follow the metadata log of the controllers.
+//! The metadata fetcher, with which a broker without the controller role replicates the metadata log.
 //!
-//! This node is an observer of the metadata quorum and speaks KRaft's protocol (KIP-595). The feed fetches
-//! the active controller's log or snapshot, stores both like a controller, and applies the committed records.
-//! The controllers can be Ottla's or Kafka's.
+//! Such a node is an observer of the metadata quorum and speaks KRaft's protocol (KIP-595), so the
+//! controllers can be Ottla's or Kafka's. The fetcher downloads the active controller's log or snapshot,
+//! stores it as a controller would, and applies the committed records.
 //!
-//! [`Observer`] decides, `store` writes to disk, and the thread here sends the requests.
+//! [`Observer`] has the protocol logic, `store` writes to disk, and the thread in this file sends the
+//! requests.
 
 mod store;
 
@@ -34,16 +35,16 @@ use store::Store;
 /// Versions of Fetch for observers. Older ones do not return the leader's address.
 const FETCH: std::ops::RangeInclusive<i16> = 16..=18;
 const FETCH_SNAPSHOT: std::ops::RangeInclusive<i16> = 0..=1;
-/// The wait after a failed request doubles up to this time. A longer first wait stays as it is.
+/// Upper limit for the exponential backoff after failed requests, unless the initial backoff is longer.
 const MAX_RETRY_MS: i64 = 500;
 
-/// Maximum size of the buffers that are kept for later large answers, in bytes. Further buffers are freed.
+/// Maximum size in bytes of the buffers that are kept for reuse by large responses. The rest are freed.
 const KEPT_BUFFERS: usize = 4 << 20;
 
 /// Receives every new image.
 pub type Publish = Box<dyn FnMut(Arc<Image>) + Send>;
 
-/// A running feed.
+/// A running metadata fetcher.
 pub struct Feed {
     thread: Thread,
     stop: watch::Sender<bool>,
@@ -65,7 +66,7 @@ impl Feed {
         self.kraft_version.clone()
     }
 
-    /// Watches the reason why the feed has ended by itself, such as a failed disk.
+    /// Watches for a fatal error that has stopped the fetcher, such as a disk failure.
     pub fn fault(&self) -> watch::Receiver<Option<String>> {
         self.fault.clone()
     }
@@ -78,8 +79,11 @@ impl Feed {
     }
 }
 
-/// Starts to fetch. `log` is the local copy of the metadata log, in the log dir with the id `directory`. The
-/// feed's thread calls `publish` with every new image. `peers` has the settings for controllers.
+/// Starts the metadata fetcher.
+///
+/// `log` is the local copy of the metadata log, and `directory` is the id of the log directory that holds it.
+/// The fetcher's thread calls `publish` with every new image. `peers` has the settings for connections to
+/// controllers.
 ///
 /// # Errors
 /// The local log cannot be read, or the thread cannot be started.
@@ -138,15 +142,15 @@ pub fn start(
     let runtime = tokio::runtime::Handle::current();
     let thread = Thread::start("metadata-feed", move || {
         if let Err(problem) = runtime.block_on(runner.run(stopping)) {
-            error!("The metadata feed stops: {problem:#}");
+            error!("The metadata fetcher has stopped: {problem:#}");
             fault.send_replace(Some(format!("{problem:#}")));
         }
     });
-    let thread = thread.context("Starting the metadata feed")?;
+    let thread = thread.context("Starting the metadata fetcher")?;
     Ok(Feed { thread, stop, log_stopping, leader: leader_receiver, kraft_version, fault: fault_receiver })
 }
 
-/// Time in ms between two syncs of a log that grows. After a power cut, the node fetches the rest again.
+/// Interval in ms between syncs of a growing log. Records lost in a power failure are fetched again.
 const SYNC_MS: i64 = 5000;
 
 struct Runner {
@@ -155,21 +159,21 @@ struct Runner {
     publish: Publish,
     /// One connection for each bootstrap address. The key of the leader's connection is `None`.
     connections: Connections<Option<Address>>,
-    /// Wait after a failed request. It begins with `controller.quorum.retry.backoff.ms`.
+    /// Backoff after a failed request, starting at `controller.quorum.retry.backoff.ms`.
     retry: Backoff,
     leader: watch::Sender<Option<ControllerAddress>>,
     /// The quorum's `kraft.version`.
     version: watch::Sender<i16>,
-    /// The last logged warning. The same warning is not logged again.
+    /// The last warning that was logged, so that it is not repeated.
     logged: Option<String>,
-    /// True after a leader has sent its log.
+    /// True once a leader has served a fetch of its log.
     followed: bool,
 }
 
 impl Runner {
     async fn run(mut self, mut stopping: watch::Receiver<bool>) -> Result<()> {
-        // Publish the image of the local snapshot before a controller answers. All records of a snapshot are
-        // committed.
+        // Publish the image of the local snapshot without waiting for a controller, which is safe because a
+        // snapshot contains only committed records.
         self.publish();
         let mut synced_at = tokio::time::Instant::now();
         loop {
@@ -226,8 +230,8 @@ impl Runner {
         }
     }
 
-    /// Performs an action. Returns true if the next request may follow at once. An error ends the feed: this
-    /// node's disk has failed, or the controllers belong to another cluster.
+    /// Performs an action, and returns true if the next request may be sent immediately. An error stops the
+    /// fetcher, and means that this node's disk has failed or that the controllers belong to another cluster.
     fn perform(&mut self, action: Action) -> Result<bool> {
         let accepted = match action {
             Action::Append { records, high_watermark } => {
@@ -251,8 +255,8 @@ impl Runner {
                 accepted
             }
             Action::AskLeader => Ok(()),
-            // A controller of another cluster has answered. This ends the feed only if no leader has sent its
-            // log yet. Later, it is only a warning.
+            // A controller of another cluster has responded. This is fatal only if no leader has served its
+            // log yet, and otherwise causes a warning.
             Action::Foreign(why) if !self.followed => anyhow::bail!("{why} {JOIN_REMEDY}"),
             Action::Foreign(why) => Err(format!("{why} {JOIN_REMEDY}")),
             Action::Wait(Some(why)) => Err(why),

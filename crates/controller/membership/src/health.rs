@@ -1,11 +1,12 @@
-//! The table of what this node knows about the process of each other broker (ADR 0011).
+//! Tracks what this node knows about the liveness of every other broker's process (ADR 0011).
 //!
-//! Two connections to a broker fill the table. [`neighbours`] keeps the one over which a broker sends probes,
-//! and [`ports`] keeps the one on which a controller sends nothing. They cannot be the same connection: a
-//! process that is killed with an unread probe resets it, and only an orderly close proves the end.
+//! The information comes from two connections to each broker. [`neighbours`] maintains the one on which a
+//! broker sends probes, and [`ports`] maintains an idle one on which a controller sends nothing. They cannot
+//! be the same connection: killing a process that has an unread probe resets the connection, and only an
+//! orderly close (FIN) proves that the process has exited.
 //!
-//! Three rules read the table. `responses` delays Metadata, [`presence`](crate::presence) fences a killed
-//! broker, and [`standing`](crate::standing) does not count such a broker as silent.
+//! Three modules read this state. `responses` delays Metadata responses, [`presence`](crate::presence) fences
+//! a killed broker, and [`standing`](crate::standing) does not count a killed broker as unresponsive.
 
 pub mod neighbours;
 pub(crate) mod ports;
@@ -23,7 +24,7 @@ use tokio::{sync::Notify, time::Instant};
 
 pub use self::probes::ProbedConnection;
 
-/// Time for which Metadata responses still list a lost broker.
+/// How long Metadata responses keep listing a lost broker.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// One run of a broker's process: broker id and broker epoch.
@@ -37,20 +38,20 @@ pub struct PeerHealth {
     found: Notify,
 }
 
-/// The facts about one process.
+/// What is known about one process.
 #[derive(Default)]
 struct Health {
-    /// The probes of the connection to it, while that is open.
+    /// The probe state of the connection to the process, while that connection is open.
     probes: Option<Arc<probes::Line>>,
-    /// A controller's latest idle connection to it, which may have ended.
+    /// This controller's latest idle connection to the process, which may have been closed.
     idle: Option<Arc<Contact>>,
-    /// Time at which it was lost, until it answers or the controller decides about it.
+    /// When contact was lost. Cleared once the process responds or the controller has handled the loss.
     missing: Option<Instant>,
-    /// True if it has closed its connection in order, and its port has then refused. A firewall can refuse
-    /// connections, too, but it resets the open ones. Later silence changes nothing, because the address of a
-    /// container vanishes soon after its process.
+    /// True if the process closed its connection in an orderly way and its port then refused a new one. A
+    /// firewall can refuse connections too, but it resets the open ones. Later timeouts do not clear this
+    /// flag, because a container's address disappears soon after its process exits.
     has_ended: bool,
-    /// Time at which this node learned that it was fenced after its loss.
+    /// When this node learned that the lost broker was fenced.
     gone: Option<Instant>,
 }
 
@@ -70,12 +71,12 @@ impl PeerHealth {
         Self { image, table: Mutex::default(), found: Notify::new() }
     }
 
-    /// Notes that the connection to a broker was lost, or that its port refuses connections.
+    /// Records that the connection to a broker was lost, or that its port refuses connections.
     pub fn missing(&self, process: Process) {
         self.update(process, |health| _ = health.missing.get_or_insert_with(Instant::now));
     }
 
-    /// Notes that a broker has answered, or that the controller has decided about it.
+    /// Records that a broker has responded, or that the controller has handled its loss.
     pub fn found(&self, process: Process) {
         self.update(process, |health| {
             health.has_ended = false;
@@ -85,12 +86,12 @@ impl PeerHealth {
         });
     }
 
-    /// Notes that a broker was fenced because it was lost.
+    /// Records that a broker was fenced because it was lost.
     pub fn gone(&self, process: Process) {
         self.update(process, |health| health.gone = Some(Instant::now()));
     }
 
-    /// True if the process has ended, and the controller has not fenced it.
+    /// True if the process has exited, but the controller has not fenced it yet.
     pub(crate) fn has_ended(&self, process: Process) -> bool {
         self.holds(process, |health| health.has_ended)
     }
@@ -105,8 +106,8 @@ impl PeerHealth {
         table.retain(|_, health| health.is_needed());
     }
 
-    /// Runs the task from `start` for each unfenced broker but `own`, until that broker is fenced, restarts
-    /// or moves.
+    /// Runs the task that `start` returns for each unfenced broker except `own`, until that broker is fenced,
+    /// restarts or changes its listeners.
     async fn watch_brokers(&self, own: NodeId, start: impl Fn(&Arc<BrokerRegistration>) -> Option<Task>) {
         let mut images = self.image.watch();
         let mut tasks: HashMap<NodeId, (Arc<BrokerRegistration>, Option<Task>)> = HashMap::new();

@@ -22,13 +22,13 @@ pub use self::{
 };
 use crate::controller::ActiveController;
 
-/// Pause after the first failed read. It grows with each failure.
+/// Backoff after the first failed read. It grows with each failure.
 const READ_BACKOFF: Duration = Duration::from_millis(50);
-/// Number of failed reads in a row that causes a warning. Fewer failures are usual after an election.
+/// Number of consecutive failed reads that causes a warning. A few failures are normal after an election.
 const MANY_FAILED_READS: u32 = 20;
-/// Pause between two requests to create the topic.
+/// Delay between attempts to create the topic.
 const CREATION_BACKOFF: Duration = Duration::from_secs(1);
-/// Number of failed creations that causes a warning. Fewer failures are usual while a cluster starts.
+/// Number of failed creations that causes a warning. A few failures are normal while a cluster starts.
 const MANY_FAILED_CREATIONS: u64 = 10;
 
 /// A feature whose state consists of the records of an internal topic.
@@ -50,16 +50,18 @@ pub trait Subscriber: Send + Sync + 'static {
     fn advance(&self, source: &Self::Source) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// Returns Kafka's replication factor of three, or less for a smaller cluster. The number of `brokers` alone
-/// does not show the cluster's size, because some may not have started yet, whereas the replication factor
-/// of `__consumer_offsets` shows the intended size.
+/// Returns Kafka's replication factor of three, or less for a smaller cluster.
+///
+/// The number of `brokers` alone may understate the cluster's size, because some may not have started yet.
+/// The replication factor of `__consumer_offsets` (`of_offsets`) indicates the intended size.
 pub fn default_replication_factor(of_offsets: i32, brokers: usize) -> i16 {
     of_offsets.max(brokers.min(3) as i32).clamp(1, 3) as i16
 }
 
 /// Creates a topic if it is missing, and returns when this broker's metadata has it.
 ///
-/// `settings` receives the number of registered brokers. `remedy` ends the warning about a lasting failure.
+/// `settings` receives the number of registered brokers. `remedy` is appended to the warning that is logged
+/// if the creation keeps failing.
 pub async fn create(
     controller: &ActiveController,
     image: &Arc<ImageCell>,

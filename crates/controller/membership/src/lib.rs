@@ -5,13 +5,13 @@
 //! - [`producer`]: writes this broker's own batches to any leader;
 //! - [`internal_topic`]: creates an internal topic, and follows it at any leader;
 //! - [`endpoints`]: advertised addresses;
-//! - [`failed_dirs`]: decides when failed log dirs end the process;
-//! - [`feed`]: how a broker without the controller role follows the metadata;
+//! - [`failed_dirs`]: decides when failed log directories require the process to exit;
+//! - [`feed`]: the metadata fetcher of a broker without the controller role;
 //! - [`quorum`]: this node's member of the metadata quorum, and messages between controllers;
-//! - [`presence`]: how the active controller notices lost brokers;
-//! - [`network`]: the clocks of other nodes, and who cannot reach whom;
-//! - [`standing`]: how a broker notices that it is cut off;
-//! - [`health`]: the table of what this node knows about the processes of other brokers.
+//! - [`presence`]: how the active controller detects killed brokers;
+//! - [`network`]: compares clocks with other nodes, and reports which nodes cannot reach each other;
+//! - [`standing`]: how a broker detects that it is isolated from the cluster;
+//! - [`health`]: what this node knows about the liveness of other brokers.
 
 mod broker_client;
 pub mod controller;
@@ -31,6 +31,6 @@ pub mod standing;
 pub use broker_client::broker_client;
 pub use health::{PeerHealth, ProbedConnection};
 
-/// Remedy for a node whose log dirs are formatted for another cluster than that of the controllers.
+/// Advice for a node whose log directories are formatted for a different cluster than the controllers'.
 pub const JOIN_REMEDY: &str = "To let this node join the controllers, empty its log directories and format them with \
                                the cluster.id of the controllers (ottla storage format -t)";

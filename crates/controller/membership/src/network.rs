@@ -1,6 +1,8 @@
-//! Compares this node's clock with those of others, and tells operators who cannot reach whom (ADR 0049).
+//! Compares this node's clock with those of other nodes, and reports unreachable peers (ADR 0049).
 //!
-//! [`ottla_clock::Keeper`] has the rules for the clock. This module asks the questions and answers them.
+//! A wrong wall clock can make retention delete fresh records, so each node periodically requests the time
+//! from a few other nodes, its *witnesses*. One such exchange is a *round*. [`ottla_clock::Keeper`] decides
+//! which time to trust, and this module sends and handles the requests.
 
 mod answer;
 mod notices;
@@ -23,24 +25,24 @@ pub use notices::ClockMetrics;
 use notices::Notices;
 use witnesses::Told;
 
-/// Time between two looks at the machine's clock. A step starts a round at once.
+/// Interval between checks of the machine's clock. If the clock has jumped, a round starts immediately.
 const TICK: Duration = Duration::from_secs(1);
 /// Milliseconds between two rounds while all is well.
 const INTERVAL_MS: i64 = 30_000;
-/// Milliseconds between two rounds while a clock is in doubt, or a node is silent.
+/// Milliseconds between two rounds while the clock is unconfirmed or skewed, or a node does not respond.
 const RETRY_MS: i64 = 3_000;
-/// Longest wait for the answers of a round. Afterwards, a node counts as silent.
+/// Timeout of a round. A node that has not responded by then counts as silent.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum size of an answer in bytes. A longer one closes the connection.
+/// Maximum size of a response in bytes. A larger one closes the connection.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
-/// The parts of a node that [`NetworkWatch`] needs.
+/// The components of a node that [`NetworkWatch`] needs.
 pub struct NetworkParts {
     /// Version and commit of this node.
     pub build: Build,
-    /// The configuration at the start.
+    /// The configuration at startup.
     pub config: Arc<BrokerConfig>,
-    /// The latest metadata image, also before the broker applies it.
+    /// The latest metadata image, which the broker may not have applied yet.
     pub image: Arc<ImageCell>,
     /// The clock to set.
     pub clock: Arc<NodeClock>,
@@ -50,14 +52,14 @@ pub struct NetworkParts {
     pub controllers: PeerOptions,
 }
 
-/// Asks other nodes for their clocks, and answers their questions.
+/// Requests the time from other nodes, and handles their requests.
 pub struct NetworkWatch {
     parts: NetworkParts,
     brokers: Connections<NodeId>,
     controllers: Connections<NodeId>,
 }
 
-/// The facts that a round began with. If they change, the next round is due.
+/// The conditions under which a round began. If they change, the next round starts early.
 struct Basis {
     machine: Origin,
     witnesses: Vec<PeerId>,
@@ -70,13 +72,14 @@ impl Basis {
 }
 
 impl NetworkWatch {
-    /// Returns a watch that answers questions, and asks none yet.
+    /// Returns an instance that handles requests, but sends none until it is started.
     pub fn new(parts: NetworkParts) -> Arc<Self> {
         let connections = |options: &PeerOptions| {
             let options = PeerOptions {
                 request_timeout: ROUND_TIMEOUT,
                 max_response_bytes: MAX_ANSWER_BYTES,
-                // Rounds have their own pauses, and a broker's start waits for one.
+                // Keep this short, because rounds are already spaced out and a broker's startup waits for
+                // one.
                 backoff: Backoff::from_millis(10, 10),
                 // A standby controller may be stopped or removed.
                 is_optional: true,
@@ -142,7 +145,7 @@ impl NetworkWatch {
         }
     }
 
-    /// Asks the witnesses, and sets the clock. An urgent round ends as soon as a majority agrees.
+    /// Queries the witnesses and sets the clock. An urgent round ends as soon as a majority agrees.
     async fn round(&self, controller: &ActiveController, is_urgent: bool) -> Round {
         let clock = &self.parts.clock;
         let witnesses = self.witnesses(controller);
@@ -169,7 +172,7 @@ impl NetworkWatch {
         round
     }
 
-    /// Returns the place of this node, unless another node answers.
+    /// Returns this node's connectivity, assuming that no other node responds.
     fn company(&self, controller: &ActiveController) -> Company {
         // Only the active controller can be sure that its image has all nodes.
         let quorum = controller.access().quorum.as_ref();

@@ -1,11 +1,17 @@
-//! Detects killed brokers, so that the controller need not wait for the end of their sessions.
+//! Detects killed brokers, so that the controller need not wait for their sessions to expire.
 //!
-//! A broker is lost if three signs agree: the connection of its last heartbeat has ended, its machine has
-//! closed the controller's idle connection in order, and its port refuses a new one. A firewall can cause the
-//! first and the last sign, but it resets connections. Without all signs, the broker's session decides.
+//! A broker counts as lost only if all three of these signs are present:
 //!
-//! A proxy that restarts causes all three signs for a broker that still runs. So the sessions alone decide
-//! once a node has connected through a proxy, and for Kafka's brokers, which do not tell that.
+//! 1. The connection that carried its last heartbeat has ended.
+//! 2. Its machine has closed the controller's idle connection in an orderly way (FIN).
+//! 3. Its port refuses a new connection.
+//!
+//! A firewall can cause the first and third signs, but not the second, because it resets connections. If any
+//! sign is missing, the broker is not fenced until its session expires.
+//!
+//! A proxy that restarts causes all three signs for a broker that is still running. The controller therefore
+//! relies on session timeouts alone once any node has connected through a proxy, and always for Kafka's
+//! brokers, whose requests do not reveal a proxy.
 //!
 //! A new active controller checks all brokers, because some may have died together with its predecessor.
 
@@ -32,10 +38,10 @@ use tracing::{debug, info};
 
 use crate::health::{PeerHealth, ports::ReachedPorts};
 
-/// Time between two checks for a new heartbeat while a broker is in doubt.
+/// Interval between checks for a new heartbeat while a broker is suspected of having exited.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Wait before the next attempt after a connection has ended. A process that ends does not close all its
-/// sockets at once.
+/// Delay before the next attempt after a connection has ended, because an exiting process does not close all
+/// its sockets at once.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// Records which connection each broker's heartbeats use. If that connection closes, the broker has probably
@@ -63,7 +69,7 @@ impl BrokerConnections for () {
 
 /// Detects lost brokers.
 pub struct Presence {
-    /// Id of this node. A broker on this node ends together with the controller and is not checked.
+    /// Id of this node. A broker on this node exits together with the controller, so it is not checked.
     node_id: NodeId,
     quorum: Handle<Controller>,
     image: Arc<ImageCell>,
@@ -75,12 +81,12 @@ pub struct Presence {
     has_proxy: AtomicBool,
 }
 
-/// A broker's process that may have ended.
+/// A broker process that may have exited.
 #[derive(Clone, Copy)]
 struct Suspect {
     id: NodeId,
     epoch: i64,
-    /// Begin of the check.
+    /// When the check began.
     since: Millis,
     /// The quorum's epoch at that time.
     term: LeaderEpoch,
@@ -116,9 +122,9 @@ impl Presence {
         spawn_job(self.clone().check(Suspect { id, epoch, since: self.clock.ticks(), term }));
     }
 
-    /// Checks every broker whenever this controller becomes the active one. Connections of an earlier term
-    /// prove nothing: a broker closes its connection when another controller becomes active. If the network
-    /// was cut, an old connection may still look open.
+    /// Checks every broker whenever this controller becomes active. Connections from an earlier term prove
+    /// nothing: a broker closes its connection when another controller becomes active, and after a network
+    /// partition an old connection may still look open.
     async fn check_all_in_new_terms(self: Arc<Self>) {
         let mut status = self.quorum.status();
         let mut last = None;
@@ -137,12 +143,12 @@ impl Presence {
         }
     }
 
-    /// Reports the broker to the controller if its process has ended. Returns early after a new heartbeat.
+    /// Reports the broker to the controller if its process has exited. Returns early after a new heartbeat.
     async fn check(self: Arc<Self>, suspect: Suspect) {
         while self.is_in_doubt(suspect) {
             let Some(closed) = self.closed_by_broker(suspect).await else { continue };
             match self.ports.connect(closed.socket()).await {
-                // A process that is ending may accept a connection and reset it.
+                // An exiting process may accept a connection and then reset it.
                 Ok(contact) => drop(timeout(CHECK_INTERVAL, contact.lost()).await),
                 Err(e) if e.kind() == io::ErrorKind::ConnectionReset => {}
                 Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => return self.report(suspect).await,
@@ -154,7 +160,8 @@ impl Presence {
         }
     }
 
-    /// Returns the idle connection once the broker has closed it in order. `None` after [`CHECK_INTERVAL`].
+    /// Returns the idle connection once the broker has closed it in an orderly way, or `None` after
+    /// [`CHECK_INTERVAL`].
     async fn closed_by_broker(&self, suspect: Suspect) -> Option<Arc<Contact>> {
         let deadline = Instant::now() + CHECK_INTERVAL;
         if let Some(idle) = self.ports.get((suspect.id, suspect.epoch))
@@ -167,10 +174,10 @@ impl Presence {
         None
     }
 
-    /// Lets the controller decide about the broker. The metadata shows the decision.
+    /// Reports the lost broker to the controller, whose decision then appears in the metadata.
     async fn report(&self, suspect: Suspect) {
         let Suspect { id, epoch, since, .. } = suspect;
-        // If the guess is wrong, it must not be made again.
+        // Discard the evidence, so that a wrong conclusion is not drawn from it a second time.
         self.ports.forget((id, epoch));
         if !self.is_in_doubt(suspect) {
             return;
@@ -182,8 +189,8 @@ impl Presence {
         }
     }
 
-    /// False if the broker is connected again, fenced or replaced, if this controller's term is over, or if
-    /// the signs prove nothing.
+    /// True while the broker is still suspected. False if it has reconnected, was fenced or was replaced, if
+    /// this controller's term is over, or if a proxy makes the signs unreliable.
     fn is_in_doubt(&self, suspect: Suspect) -> bool {
         let status = self.quorum.status().borrow().clone();
         let image = self.image.load();
@@ -211,7 +218,8 @@ impl BrokerConnections for Presence {
         if !self.has_proxy.swap(true, Ordering::AcqRel) {
             info!(
                 "A node connects through a proxy at {proxy}. This controller cannot tell a restart of the proxy \
-                 from the end of a broker, so it fences a killed broker only after broker.session.timeout.ms"
+                 from a broker that has exited, so it fences a killed broker only after \
+                 broker.session.timeout.ms"
             );
         }
     }

@@ -12,15 +12,15 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition, TopicPartitionId};
 
 use crate::broker_client;
 
-/// Longest wait of the leader for its in-sync replicas. Then the write fails.
+/// How long the leader waits for the ISR before the write fails.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The version of Produce whose rules apply to a batch for this broker.
+/// The Produce version whose rules apply when this broker is the leader and appends a batch locally.
 const VERSION: i16 = 13;
 
 /// Writes batches with acks=all. It never sends a batch twice.
 pub struct BatchWriter {
     replicas: Arc<ReplicaManager>,
-    /// A client for these writes only, because each answer waits for the in-sync replicas.
+    /// A dedicated client for these writes, because each response waits for the ISR.
     client: Client,
 }
 
@@ -32,10 +32,10 @@ impl BatchWriter {
         Self { client: broker_client(replicas.clone(), peers, listener), replicas }
     }
 
-    /// Appends a batch at `leader`, and returns the leader's answer.
+    /// Appends a batch on `leader`, and returns the error code of the leader's response.
     ///
     /// # Errors
-    /// The reason why there is no answer. The batch may still be written.
+    /// No response was received. The batch may still be written.
     pub fn write(
         &self,
         id: TopicPartitionId,

@@ -24,18 +24,18 @@ use uuid::Uuid;
 
 use crate::{JOIN_REMEDY, controller::ActiveController, failed_dirs::DirWatch};
 
-/// Wait before the next attempt to register.
+/// Backoff between attempts to register.
 const BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
-/// Time between heartbeats of a broker that waits for the controller: to be unfenced, or to shut down.
+/// Heartbeat interval while the broker waits for the controller to unfence it or to approve its shutdown.
 const WAITING_INTERVAL: Duration = Duration::from_millis(20);
-/// Wait before the next heartbeat after one without an answer.
+/// Delay before the next heartbeat after a failed one.
 const FAILED_INTERVAL: Duration = Duration::from_millis(200);
-/// Longest time that a controlled shutdown waits for an answer of the controller.
+/// How long a controlled shutdown waits for a response from the controller.
 const UNANSWERED_SHUTDOWN: Duration = Duration::from_secs(5);
-/// Longest time that a controlled shutdown waits until all leaders have moved to other brokers.
+/// How long a controlled shutdown waits for the leadership of all partitions to move to other brokers.
 const SHUTDOWN: Duration = Duration::from_secs(60);
 
-/// Parts of this node that registration and heartbeats need.
+/// The components of this node that registration and heartbeats need.
 #[derive(Clone)]
 pub struct Links {
     /// Sends requests to the active controller.
@@ -55,11 +55,13 @@ pub struct Registration {
     links: Links,
 }
 
-/// Sends a request to register this broker. Retries until `initial.broker.registration.timeout.ms` is over.
-/// On a controller, that time begins when an active controller answers: the quorum may need this node's vote.
+/// Registers this broker, retrying until `initial.broker.registration.timeout.ms` expires.
+///
+/// If this node is also a controller, the timeout does not start until an active controller responds, because
+/// the quorum may need this node's vote to elect one.
 ///
 /// # Errors
-/// The controllers refuse this broker, or the time is over.
+/// The controllers refuse this broker, or the timeout expires.
 pub fn register(
     config: &BrokerConfig,
     request: BrokerRegistrationRequest,
@@ -94,7 +96,7 @@ pub fn register(
             {
                 deadline = Instant::now() + timeout;
             } else if Instant::now() >= deadline {
-                bail!("{why}. initial.broker.registration.timeout.ms is over");
+                bail!("{why}. initial.broker.registration.timeout.ms has expired");
             }
             sleep(backoff.next_wait()).await;
         }
@@ -112,7 +114,7 @@ fn is_final(code: ErrorCode) -> bool {
     )
 }
 
-/// Returns the configured addresses of the controllers, with their key.
+/// Returns the configured addresses of the controllers, prefixed with the name of their setting.
 fn configured_controllers(config: &BrokerConfig) -> String {
     let voters = config.quorum.voters.iter().map(|voter| format!("{}:{}", voter.host, voter.port));
     let bootstrap = config.quorum.bootstrap_servers.iter().map(|(host, port)| format!("{host}:{port}"));
@@ -153,7 +155,7 @@ fn explain(config: &BrokerConfig, cluster_id: &str, code: ErrorCode) -> String {
 }
 
 /// Builds the request to register this broker. `listeners` are the addresses for clients and other brokers.
-/// `incarnation` identifies this start of the process.
+/// `incarnation` identifies this run of the process.
 pub fn request(
     config: &BrokerConfig,
     dirs: &[LogDir],
@@ -162,8 +164,8 @@ pub fn request(
     cluster_id: &str,
     incarnation: Uuid,
 ) -> BrokerRegistrationRequest {
-    // The previous epoch is known only after a clean shutdown, and only if all log dirs have the same one
-    // (KIP-966). It promises that no record is missing.
+    // Sending the previous epoch promises that no record is missing (KIP-966). It is known only after a clean
+    // shutdown, and only if all log directories agree on it.
     let is_whole = replicas.failed_dirs() == 0 && !replicas.started_with_loss();
     let mut epochs = dirs.iter().map(LogDir::previous_broker_epoch);
     let first = epochs.next().flatten();
@@ -220,9 +222,9 @@ impl Registration {
     /// Replaces the addresses that other nodes and clients see. Returns when the controller has recorded
     /// them.
     ///
-    /// The process registers once more with the same incarnation id, and keeps its epoch and its state.
-    /// Kafka's controllers before 3.7 would treat this as a restart. With them, the addresses change at the
-    /// next start.
+    /// The process registers again with the same incarnation id, and keeps its epoch and its state. Kafka
+    /// controllers before 3.7 would treat this as a restart, so with them the addresses change only at the
+    /// next startup.
     pub fn advertise(&self, listeners: Vec<Endpoint>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let Links { controller, image, replicas } = &self.links;
@@ -255,8 +257,8 @@ impl Registration {
         })
     }
 
-    /// Waits until the cluster records log dirs, but lacks those of this broker. That follows an upgrade of
-    /// `metadata.version`, and [`advertise`](Self::advertise) mends it.
+    /// Waits until the cluster tracks log directories but this broker's registration has none. That happens
+    /// after an upgrade of `metadata.version`, and [`advertise`](Self::advertise) fixes it.
     pub fn until_dirs_are_missing(&self) -> BoxFuture<'_, ()> {
         let lacks_dirs = |image: &Image| {
             image.feature_level(feature::METADATA_VERSION) >= directory::LEVEL
@@ -307,19 +309,20 @@ impl Registration {
         }
     }
 
-    /// Starts to send heartbeats. A failed log dir, a changed cordon and a log without a leader are reported
-    /// at once. Ends the process if it cannot go on with its log dirs.
+    /// Starts sending heartbeats. A failed log directory, a change of the cordoned directories and a log
+    /// without a leader are reported immediately. Exits the process after a fatal failure of log directories.
     pub fn start_heartbeats(self, interval: Duration, dirs: DirWatch) -> Task {
         let level = self.links.image.load().feature_level(feature::METADATA_VERSION);
         if self.request.log_dirs.len() > 1 && level < directory::LEVEL {
             warn!(
-                "The leaders of a failed log dir cannot move before metadata.version 3.7-IV2. Raise that version"
+                "If a log directory fails, the leadership of its partitions cannot move to other brokers, \
+                 because metadata.version is below 3.7-IV2. Upgrade metadata.version"
             );
         }
         Task::start("heartbeats", async move { halt(&self.keep_alive(interval, dirs).await) })
     }
 
-    /// Sends heartbeats until the process has to end. Returns the reason.
+    /// Sends heartbeats until the process has to exit, and returns the reason.
     async fn keep_alive(self, interval: Duration, mut dirs: DirWatch) -> String {
         let mut wait = interval;
         let warnings = WarnOnce::default();
@@ -335,7 +338,8 @@ impl Registration {
                 return why;
             }
             let failed = self.links.replicas.offline_dir_ids().len();
-            // The controller of this process does not answer while its disk refuses writes.
+            // Keep checking the directories during the heartbeat, because a controller in this same process
+            // does not respond while its disk rejects writes.
             let answer = tokio::select! {
                 answer = self.heartbeat(false) => answer,
                 why = dirs.until_fatal() => return why,
@@ -354,8 +358,8 @@ impl Registration {
         }
     }
 
-    /// Controlled shutdown: waits until the controller has moved this broker's leaders to other brokers,
-    /// where possible. The broker goes on serving clients meanwhile.
+    /// Performs a controlled shutdown: waits until the controller has moved the leadership of this broker's
+    /// partitions to other brokers, where possible. The broker keeps serving clients in the meantime.
     pub fn leave(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let began = Instant::now();

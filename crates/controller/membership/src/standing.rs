@@ -1,4 +1,7 @@
-//! Drives this broker's standing: probes silent brokers, and steps aside when it is cut off (ADR 0048).
+//! Probes unresponsive brokers, and makes this broker fence itself when it is isolated (ADR 0048).
+//!
+//! An isolated broker would otherwise keep serving stale metadata, so that its clients would never move to
+//! the new leaders. The rules are behind [`SharedStanding`], and this module is their driver.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -18,29 +21,30 @@ use tracing::{debug, info, warn};
 
 use crate::{PeerHealth, quorum::Quorum};
 
-/// Longest time that a probe waits without progress. Then the next probe opens a new connection.
+/// How long a probe waits without progress. After that, the next probe opens a new connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Padding of a probe, which the response repeats. It exceeds Ethernet's usual MTU, so that a probe fails
-/// where records do. More padding would delay probes on slow links.
+/// Padding of a probe, which the response echoes. It makes the probe exceed Ethernet's usual MTU, so that the
+/// probe fails on a link that drops large packets, as records would. More padding would delay probes on slow
+/// links.
 const PADDING: &[u8] = &[0; 1_500];
 
-/// Parts of a broker that its standing depends on.
+/// The components of a broker that the connectivity check needs.
 pub struct StandingParts {
-    /// This broker's replicas, which share the standing.
+    /// This broker's replica manager, which holds the shared connectivity state.
     pub replicas: Arc<ReplicaManager>,
     /// The metadata image that this node has applied.
     pub image: Arc<ImageCell>,
-    /// Knows the brokers whose processes have ended.
+    /// Knows which brokers' processes have exited.
     pub health: Arc<PeerHealth>,
     /// Settings of connections to the inter-broker listener.
     pub peers: PeerOptions,
     /// The metadata quorum, if this node is a controller.
     pub quorum: Option<Arc<dyn Quorum>>,
-    /// Ends the requests that wait. Called when this broker has stepped aside.
+    /// Aborts the pending requests. Called when this broker has fenced itself.
     pub end_requests: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Starts to keep the standing up to date. The task sleeps until the cluster has a second broker.
+/// Starts tracking this broker's connectivity. The task sleeps until the cluster has a second broker.
 pub fn start(parts: StandingParts) -> Task {
     Task::start("standing", async move {
         parts.image.watch().until(|image| image.brokers.len() > 1).await;
@@ -59,10 +63,11 @@ struct Driver {
     connections: Connections<NodeId>,
     /// The brokers with a probe in flight.
     asked: BTreeSet<NodeId>,
-    /// The brokers whose last probe has failed. Their connections stay, because a login may go on.
+    /// The brokers whose last probe failed. Their connections are kept, because authentication may still be
+    /// in progress.
     failures: BTreeSet<NodeId>,
     probes: FuturesUnordered<BoxFuture<'static, (NodeId, Probed)>>,
-    /// The last report that the heartbeats were told of.
+    /// The last report for which the heartbeat task was notified.
     report: ReachReport,
 }
 
@@ -111,8 +116,8 @@ impl Driver {
         else {
             return;
         };
-        // A slow identity provider is no fault of that broker. But a broker that has stepped aside needs the
-        // login, to learn whether it is fenced.
+        // A slow identity provider does not make the other broker unreachable. A self-fenced broker needs to
+        // authenticate, however, to learn whether the controller has fenced it.
         if peer.waits_for_credential() && !replicas.is_aside() {
             replicas.standing().rules.lock().answered(id);
         }
@@ -153,8 +158,9 @@ impl Driver {
         match (aside, standing.set_aside(aside.is_some())) {
             (Some(why), false) => {
                 warn!(
-                    "Broker {node} steps aside: it has no session with the controller, and {why}. It is not ready, \
-                     and closes the connections of clients. Check the network between this node and the others"
+                    "Broker {node} has fenced itself: it has no session with the controller, and {why}. It \
+                     reports itself as not ready and closes client connections. Check the network between \
+                     this node and the others"
                 );
                 (self.parts.end_requests)();
             }
@@ -164,15 +170,15 @@ impl Driver {
     }
 }
 
-/// Asks a broker for a sign of life. Returns true if its metadata has an offset above `newer_than`, and shows
-/// `node` as fenced. Kafka's brokers answer both requests, too.
+/// Checks that a broker is alive. Returns true if its metadata has an offset above `newer_than` and shows
+/// `node` as fenced. Kafka's brokers support both requests too.
 async fn probe(peer: Peer, node: NodeId, newer_than: Offset) -> Probed {
     let mut request = ApiVersionsRequest::default()
         .with_client_software_name(wire("ottla"))
         .with_client_software_version(wire(env!("CARGO_PKG_VERSION")));
     request.unknown_tagged_fields.insert(STANDING_TAG, Bytes::from_static(PADDING));
     let (_, versions) = peer.ask(3..=3, |_| request).await?;
-    // The epoch of the features is the offset of the broker's image.
+    // The finalized features epoch is the offset of the broker's metadata image.
     if versions.finalized_features_epoch <= newer_than {
         return Ok(false);
     }

@@ -1,18 +1,18 @@
-//! The ACLs of a source, and the filters that select the ones that a mirror copies.
+//! The ACLs of a source cluster, and the filters that select which of them a mirror copies.
 
 use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 use ottla_config::Pattern;
 use ottla_security_core::acl::{Operation, ResourceKind};
 use serde::{Deserialize, Serialize};
 
-/// Kafka's number of the operation `ALL`.
+/// Kafka's code for the operation `ALL`.
 const ALL: i8 = 2;
-/// Kafka's numbers of the permissions.
+/// Kafka's codes for the permission types.
 const PERMISSIONS: [(&str, i8); 2] = [("DENY", Acl::DENY), ("ALLOW", 3)];
-/// Most filters in one setting. More are refused.
+/// Maximum number of filters in one setting.
 const MAX_FILTERS: usize = 16;
 
-/// An ACL, with Kafka's numbers.
+/// An ACL, with Kafka's numeric codes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of CreateAcls")]
 pub struct Acl {
@@ -26,7 +26,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Kafka's number of the permission `DENY`.
+    /// Kafka's code for the permission type `DENY`.
     pub const DENY: i8 = 2;
 }
 
@@ -44,7 +44,8 @@ impl From<&AccessControlEntryRecord> for Acl {
     }
 }
 
-/// `type;name;operation;permission;principal`. `None` matches everything.
+/// A filter of the form `type;name;operation;permission;principal`. A field that is `None` matches
+/// everything.
 struct Filter {
     resource_type: Option<i8>,
     name: Option<Pattern>,
@@ -102,7 +103,7 @@ impl AclRules {
         Ok(Self { include: parse("acls.include", include)?, exclude: parse("acls.exclude", exclude)? })
     }
 
-    /// True if the mirror leaves all ACLs alone.
+    /// True if the mirror does not synchronize any ACLs.
     pub fn is_off(&self) -> bool {
         self.include.is_empty()
     }

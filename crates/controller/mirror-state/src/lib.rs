@@ -6,7 +6,7 @@
 //!
 //! | Module | Concern |
 //! |---|---|
-//! | `settings`, `acls` | the keys of a mirror, and the topics, groups, configs and ACLs that they select |
+//! | `settings`, `acls` | the settings of a mirror, and the topics, groups, configs and ACLs they select |
 //! | `stored` | mirrors and their topics in the metadata |
 //! | `messages` | the JSON of the private API OttlaAlterMirror |
 
@@ -19,8 +19,8 @@ pub use acls::{Acl, AclRules};
 pub use messages::{Alteration, Change, Consent, TopicCopy, from_json, to_json};
 pub use settings::{Patterns, Settings, Values, first_copied};
 
-/// Number of leader epochs by which a copy stays above its source. The source would need as many elections
-/// to reach an epoch of this cluster.
+/// Number of leader epochs by which a mirrored partition stays ahead of its source. The source would need
+/// that many elections to reach an epoch that this cluster has used.
 pub const EPOCH_GAP: ottla_types::LeaderEpoch = 10_000;
-/// Highest leader epoch of a source. A higher one would leave too few for elections, and is refused.
+/// Highest accepted leader epoch of a source. A higher one would leave too few epochs for later elections.
 pub const MAX_SOURCE_EPOCH: ottla_types::LeaderEpoch = i32::MAX / 2;

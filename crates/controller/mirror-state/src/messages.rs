@@ -16,13 +16,13 @@ pub fn to_json(message: &impl Serialize) -> Bytes {
 /// Decodes a message.
 ///
 /// # Errors
-/// A text that does not quote the message.
+/// The JSON is malformed. The error does not quote the message, which may contain secrets.
 pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
     serde_json::from_slice(json)
         .map_err(|_| "a message about mirrors is malformed. Use one version for nodes and tools".to_owned())
 }
 
-/// A request to the controller. A repetition has no further effect.
+/// An idempotent request to the controller.
 #[derive(Serialize, Deserialize)]
 pub struct Alteration {
     /// Name of the mirror.
@@ -40,25 +40,25 @@ pub enum Change {
     Alter(Values, String),
     /// Removes a mirror whose topics have all stopped.
     Delete,
-    /// Makes writable topics of this cluster into copies, and lets new topics join again.
+    /// Turns writable topics of this cluster into mirror topics, and lets new source topics be added again.
     Start(Vec<String>),
-    /// Pauses the copying.
+    /// Pauses mirroring.
     Pause(Vec<String>),
-    /// Ends a pause.
+    /// Resumes mirroring after a pause.
     Resume(Vec<String>),
-    /// Begins the switch. Once no topic is copied, none joins.
+    /// Begins the cutover. Once no topic is being mirrored, new source topics are no longer added.
     Stop(Vec<String>),
-    /// Begins a planned switch, which must keep these ends of each topic's partitions.
+    /// Begins a planned cutover, in which each topic's partitions must keep all records up to these offsets.
     StopAt(Vec<(String, Vec<Offset>)>),
-    /// Lets failed partitions go on.
+    /// Lets failed partitions resume mirroring.
     Recover(Vec<(String, i32, Consent)>),
-    /// Ends the switch of topics, each with its first own epoch.
+    /// Completes the cutover of topics, each with the first leader epoch for local writes.
     Finish(Vec<(String, LeaderEpoch)>),
-    /// Cancels the switch of a topic with this first own epoch. The topic is copied again.
+    /// Cancels the cutover of the topic with this first local leader epoch, so that it is mirrored again.
     Cancel(String, LeaderEpoch),
     /// Creates or updates a topic.
     CopyTopic(TopicCopy),
-    /// Gives partitions a leader epoch above these.
+    /// Raises the leader epochs of partitions above the given ones.
     RaiseEpochs(Vec<(String, i32, LeaderEpoch)>),
     /// Creates ACLs.
     AddAcls(Vec<Acl>),
@@ -66,7 +66,7 @@ pub enum Change {
     RemoveAcls(Vec<u64>),
 }
 
-/// The wanted state of a copied topic.
+/// The desired state of a mirror topic.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicCopy {
     /// Name in both clusters.
@@ -81,7 +81,8 @@ pub struct TopicCopy {
     pub replicas: Option<i16>,
     /// Changed configs. `None` removes a value.
     pub configs: Vec<(String, Option<String>)>,
-    /// Makes a starting topic a copy. All its leaders have sealed their logs, in this leader epoch or later.
+    /// Turns a starting topic into a mirror topic. Set once all its leaders have sealed their logs, in this
+    /// leader epoch or later.
     pub sealed_epoch: Option<LeaderEpoch>,
     /// For each partition, an offset and its time in milliseconds, as `Progress::complete_at` returns them.
     pub complete_at: Option<Vec<(Offset, i64)>>,
@@ -97,6 +98,6 @@ pub enum Consent {
         /// The highest leader epoch among the removed records.
         epoch: LeaderEpoch,
     },
-    /// The copy may lack records before this offset.
+    /// The mirrored partition may skip missing records before this offset.
     Skip(Offset),
 }

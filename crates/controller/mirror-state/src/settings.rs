@@ -1,4 +1,4 @@
-//! The settings of one mirror. Keys have the names of KIP-1279, or those of Kafka's clients.
+//! The settings of one mirror. Their names come from KIP-1279 or from Kafka's clients.
 
 use std::{cell::LazyCell, collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -6,13 +6,13 @@ use ottla_config::{Pattern, SaslLogin, SecurityProtocol, TlsConfig, client_tls_c
 
 use crate::acls::AclRules;
 
-/// Texts by key.
+/// Unparsed values by setting name.
 pub type Values = BTreeMap<String, String>;
 
 /// Maximum length of a value in bytes, as for other configs. Longer ones are refused.
 const MAX_VALUE: usize = 32_767;
 
-/// All keys, apart from [`TLS_KEYS`], with their defaults.
+/// All settings except [`TLS_KEYS`], with their defaults.
 const KEYS: &[(&str, &str)] = &[
     ("bootstrap.servers", ""),
     ("security.protocol", "PLAINTEXT"),
@@ -24,12 +24,13 @@ const KEYS: &[(&str, &str)] = &[
     ("groups.include", ".*"),
     ("groups.exclude", ""),
     ("acls.include", "*"),
-    // With these, the source could lock this cluster's brokers out, or make a user its administrator.
+    // With ACLs of these types, the source could lock out this cluster's brokers, or make a user an
+    // administrator of this cluster.
     ("acls.exclude", "CLUSTER||USER||DELEGATION_TOKEN"),
     ("replication.factor", "-1"),
     ("remote.storage.enable", "false"),
     ("fetch.max.bytes", "1048576"),
-    // The link idles for a round trip after each response, so the KIP's 10 MiB are too few.
+    // The link is idle for a round trip after each response, so the KIP's 10 MiB are too little.
     ("fetch.response.max.bytes", "41943040"),
     ("num.fetchers", "4"),
     ("fetch.wait.max.ms", "1000"),
@@ -54,7 +55,7 @@ const TLS_KEYS: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Beginnings of the keys that depend on a cluster's own brokers and bucket.
+/// Prefixes of topic configs that are never mirrored, because they depend on a cluster's brokers and bucket.
 const LOCAL: &[&str] = &["follower.", "leader.", "local.", "min.insync.", "remote.", "unclean."];
 
 /// A list of names and regular expressions.
@@ -62,7 +63,7 @@ const LOCAL: &[&str] = &["follower.", "leader.", "local.", "min.insync.", "remot
 pub struct Patterns(Option<Pattern>);
 
 impl Patterns {
-    /// Reads a list with commas. `None` if it is malformed, or longer than 4 kB.
+    /// Parses a comma-separated list. Returns `None` if it is malformed or longer than 4 kB.
     pub fn parse(list: &str) -> Option<Self> {
         let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
         Some(Self(if items.is_empty() { None } else { Some(Pattern::new(&items.join("|"))?) }))
@@ -74,7 +75,7 @@ impl Patterns {
     }
 }
 
-/// Checked settings. The type has no `Debug`, because it holds secrets.
+/// Validated settings. The type has no `Debug`, because it holds secrets.
 pub struct Settings {
     /// Hosts and ports of the source.
     pub servers: Vec<(Arc<str>, u16)>,
@@ -87,31 +88,31 @@ pub struct Settings {
     local_configs: Patterns,
     /// The ACLs to copy.
     pub acls: AclRules,
-    /// Replication factor of new copies; -1 for this cluster's default.
+    /// Replication factor of new mirror topics; -1 for this cluster's default.
     pub replication_factor: i16,
-    /// True if new copies use tiered storage, unless they are compacted.
+    /// True if new mirror topics use tiered storage, unless they are compacted.
     pub is_tiered: bool,
-    /// Bytes of one partition in a response, unless it has a backlog.
+    /// Maximum bytes of one partition in a response, unless it has a backlog.
     pub partition_bytes: usize,
-    /// Bytes of all responses that are under way from one broker of the source.
+    /// Maximum total bytes of the responses in flight from one source broker.
     pub response_bytes: usize,
-    /// Most connections to one broker of the source. Its send buffer limits the rate of each.
+    /// Maximum number of connections to one source broker, whose send buffer limits the throughput of each.
     pub fetchers: u64,
-    /// Longest wait of the source for new records, in milliseconds.
+    /// Maximum time that the source waits for new records in a fetch, in milliseconds.
     pub wait_ms: i32,
     /// Bytes that each broker copies per second. `None` for no limit.
     pub rate: Option<usize>,
-    /// Milliseconds between two copies of topics, configs and ACLs.
+    /// Interval in milliseconds for synchronizing topics, configs and ACLs.
     pub topics_ms: i64,
-    /// Milliseconds between two copies of the groups' offsets.
+    /// Interval in milliseconds for synchronizing the groups' offsets.
     pub offsets_ms: i64,
 }
 
 impl Settings {
-    /// Checks the values.
+    /// Parses and validates the values.
     ///
     /// # Errors
-    /// The first wrong key, with its remedy. The text has no secret.
+    /// Describes the first invalid setting and how to fix it. The message contains no secrets.
     pub fn parse(values: &Values) -> Result<Self, String> {
         values.iter().try_for_each(|(key, value)| check_key(key, value))?;
         let from = Reader(values);
@@ -142,7 +143,7 @@ impl Settings {
         })
     }
 
-    /// True if a topic of the source joins the mirror. The topics with the brokers' own state never do.
+    /// True if this source topic is mirrored. Topics that hold the brokers' internal state never are.
     pub fn selects_topic(&self, name: &str) -> bool {
         let [include, exclude] = &self.topics;
         include.matches(name) && !exclude.matches(name) && !ottla_types::is_protected_topic(name)
@@ -154,7 +155,7 @@ impl Settings {
         include.matches(id) && !exclude.matches(id)
     }
 
-    /// True if this key of a topic's configuration follows the source.
+    /// True if this topic config is mirrored from the source.
     pub fn selects_config(&self, key: &str) -> bool {
         !is_local(key) && !self.local_configs.matches(key)
     }
@@ -165,7 +166,7 @@ impl Settings {
     }
 }
 
-/// Returns the first of these keys that follows the source, in a mirror with the settings `values`.
+/// Returns the first of these topic configs that a mirror with the settings `values` takes from the source.
 pub fn first_copied<'a>(values: &Values, keys: &[&'a str]) -> Option<&'a str> {
     let excluded = LazyCell::new(|| Patterns::parse(values.get("topic.properties.exclude")?));
     keys.iter().copied().find(|key| !is_local(key) && !excluded.as_ref().is_some_and(|it| it.matches(key)))
@@ -181,18 +182,19 @@ fn check_key(key: &str, value: &str) -> Result<(), String> {
         let fits = value.len() <= MAX_VALUE;
         return if fits { Ok(()) } else { Err(format!("{key} is longer than {MAX_VALUE} bytes")) };
     }
-    // MirrorMaker has these keys.
+    // MirrorMaker has settings with these names.
     if ["topics", "groups"].contains(&key) {
-        return Err(format!("a mirror has no key {key}. Did you mean {key}.include?"));
+        return Err(format!("a mirror has no setting {key}. Did you mean {key}.include?"));
     }
-    // A broken line of a password or of a private key looks like a key, too.
+    // A stray line of a multi-line password or private key is also parsed as a setting, and must not be
+    // quoted in the error.
     let is_name = key.contains('.') && key.bytes().all(|byte| byte == b'.' || byte.is_ascii_lowercase());
     if !is_name || key.len() > 100 {
-        return Err("a line has no known key. End each line of a long value with a backslash".to_owned());
+        return Err("a line is not a known setting. Continue a multi-line value with a backslash".to_owned());
     }
     Err(match closest(key, known()) {
-        Some(near) => format!("a mirror has no key {key}. Did you mean {near}?"),
-        None => format!("a mirror has no key {key}. Remove it. docs/mirrors.md lists the keys"),
+        Some(near) => format!("a mirror has no setting {key}. Did you mean {near}?"),
+        None => format!("a mirror has no setting {key}. Remove it. docs/mirrors.md lists the settings"),
     })
 }
 
@@ -225,7 +227,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Refuses keys that would promise a protection without an effect.
+    /// Rejects security settings that have no effect, because they would give a false sense of protection.
     fn refuse_unless(&self, is_used: bool, prefix: &str) -> Result<(), String> {
         match self.0.keys().find(|key| key.starts_with(prefix)) {
             Some(key) if !is_used => Err(format!("{key} has no effect. Remove it, or set security.protocol")),
@@ -234,7 +236,8 @@ impl Reader<'_> {
     }
 
     fn login(&self) -> Result<SaslLogin, String> {
-        // The other mechanisms would let a client choose files and URLs whose contents the broker sends away.
+        // With the other mechanisms, a client could make the broker send out the contents of files and URLs
+        // of the client's choice.
         if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&self.text("sasl.mechanism")) {
             return Err("set sasl.mechanism to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned());
         }

@@ -1,6 +1,7 @@
 //! Mirrors and their topics in the metadata, as Ottla's own [state](ottla_config::state).
 //!
-//! The defaults of all brokers have the mirrors and their settings. Each topic has its own keys.
+//! Mirrors and their settings are stored in the cluster-wide default broker configs, and the state of each
+//! topic in that topic's configs.
 
 use std::sync::Arc;
 
@@ -16,21 +17,22 @@ use crate::{Consent, Values};
 
 /// The mirrors, by name.
 pub const MIRRORS: StateKey<Mirror> = StateKey::new("ottla.state.mirrors.", 1);
-/// The operator's settings, by the mirror's name, a dot and the key.
+/// The operator's settings, keyed by `<mirror>.<setting>`.
 const SETTINGS: StateKey<String> = StateKey::new("ottla.state.mirror.setting.", 1);
 /// The same for the settings of TLS and SASL.
 const SECRETS: StateKey<String> = StateKey::new("ottla.state.secret.mirror.setting.", 1);
 /// See [`old_producer_ids`].
 pub const OLD_PRODUCER_IDS: StateKey<ProducerId> = StateKey::new("ottla.state.mirror.old-producer-ids", 1);
-/// A topic's [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), by chunk of partitions. A value has
-/// the earliest time of its partitions, and their offsets.
+/// A topic's [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), by chunk of partitions. Each value
+/// holds the earliest time among the chunk's partitions, and the offset of each.
 pub const COMPLETE: StateKey<(i64, Vec<Offset>)> = StateKey::new("ottla.state.mirror.complete.", 1);
 /// A topic's [`MirroredTopic::drained_ends`], by chunk of partitions.
 pub const DRAINED: StateKey<Vec<Offset>> = StateKey::new("ottla.state.mirror.drained.", 1);
 /// The operator's last consent, by partition of a topic.
 pub const CONSENTS: StateKey<Consent> = StateKey::new("ottla.state.mirror.consent.", 1);
 
-/// Number of partitions in a chunk. More chunks follow, because the size of a value is limited.
+/// Number of partitions in a chunk. Per-partition state is split into chunks because values have a size
+/// limit.
 pub const PARTITIONS_PER_KEY: usize = 100;
 
 /// Returns the key for a setting of a mirror.
@@ -51,11 +53,11 @@ pub fn complete_values(partitions: &[(Offset, i64)], now: Millis) -> Vec<(i64, V
 
 fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Option<Millis> {
     let (time, offsets) = COMPLETE.at(partition / PARTITIONS_PER_KEY).get(configs).ok()??;
-    // The log is shorter after a restore or an unclean election.
+    // Ignore the time if the log no longer reaches the offset, as after a restore or an unclean election.
     (*offsets.get(partition % PARTITIONS_PER_KEY)? <= log_end).then_some(Millis(time))
 }
 
-/// Returns the writes that delete a topic's state about single partitions.
+/// Returns the writes that delete a topic's per-partition state.
 ///
 /// # Errors
 /// A value is unreadable.
@@ -63,7 +65,7 @@ pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<Write>, Unreadable
     Ok([COMPLETE.clear(configs)?, DRAINED.clear(configs)?, CONSENTS.clear(configs)?].concat())
 }
 
-/// Returns the writes that take a topic out of its mirror. Its last switch stays.
+/// Returns the writes that remove a topic from its mirror. The record of its last cutover is kept.
 ///
 /// # Errors
 /// A value is unreadable.
@@ -93,11 +95,11 @@ pub struct Mirror {
     /// The operator's settings. Each is stored under its own key, see [`setting`].
     #[serde(skip)]
     pub values: Values,
-    /// Id of the source.
+    /// Cluster id of the source.
     pub cluster_id: String,
     /// First half of the ids of its ACLs.
     pub acl_tag: u64,
-    /// True after the switch of all topics. No topic joins, and no ACL follows.
+    /// True after the cutover of all topics. From then on, no topics are added and no ACLs are synchronized.
     pub is_stopped: bool,
 }
 
@@ -132,13 +134,14 @@ pub struct MirroredTopic {
     pub state: MirrorState,
     /// Its id at the source. It is missing or outdated while the topic is starting.
     pub source_id: Option<TopicId>,
-    /// Wall clock at which it became a copy.
+    /// Wall-clock time at which it became a mirror topic.
     pub since: Millis,
     /// Leader epoch in which it became read-only, as in a failback. `None` if the mirror has created it.
     pub start_epoch: Option<LeaderEpoch>,
-    /// Batches from this leader epoch on were written here. `None` before the switch.
+    /// Batches from this leader epoch on were written locally. `None` before the cutover.
     pub own_epoch: Option<LeaderEpoch>,
-    /// The end that a planned switch must keep, for each partition. An emergency switch has none.
+    /// For each partition, the end offset that a planned cutover must preserve. Empty in an emergency
+    /// cutover.
     pub drained_ends: Vec<Offset>,
     configs: Arc<ConfigValues>,
 }
@@ -167,15 +170,15 @@ impl MirroredTopic {
         topics.filter_map(|(resource, _)| Self::find(image, mirror, &resource.name)).collect()
     }
 
-    /// Returns a time of the wall clock at which a log lacked no tombstone for any of its records.
-    /// Timestamps cannot tell that, because producers choose them.
+    /// Returns a wall-clock time at which the log was complete, in the sense that it had every tombstone for
+    /// the records that it contained. Record timestamps cannot provide this, because producers choose them.
     pub fn complete_at(&self, partition: i32, log_end: Offset) -> Option<Millis> {
         stored_time(&self.configs, partition as usize, log_end)
             .max(self.start_epoch.is_none().then_some(self.since))
     }
 
-    /// True if a log lacks records that the planned switch must keep. Its open transactions have ended at the
-    /// source, so they must not be aborted.
+    /// True if a log lacks records that the planned cutover must preserve. Transactions that look open in
+    /// such a log have already ended at the source, so they must not be aborted.
     pub fn lacks_drained(&self, partition: i32, log_end: Offset) -> bool {
         self.drained_ends.get(partition as usize).is_some_and(|end| *end > log_end)
     }
@@ -185,7 +188,7 @@ impl MirroredTopic {
         CONSENTS.at(partition).get(&self.configs).ok()?
     }
 
-    /// True if the source's topic with this id is not the one that was copied.
+    /// True if the source topic with this id is a different topic from the one that was mirrored.
     pub fn is_other(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|known| !known.is_zero() && !id.is_zero() && known != id)
     }

@@ -6,7 +6,8 @@ use tracing::Level;
 /// Logger of the audit log.
 pub const AUDIT_LOGGER: &str = "ottla.audit";
 
-/// Logs one line. Its message repeats the other fields, which serve programs that read JSON.
+/// Logs one line. The message repeats the structured fields, which are meant for programs that read JSON
+/// logs.
 pub(crate) fn write(line: &AuditLine) {
     // The level of an event must be a constant.
     macro_rules! at {

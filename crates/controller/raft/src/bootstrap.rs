@@ -30,8 +30,8 @@ impl Membership {
     }
 }
 
-/// Renames the bootstrap snapshot if it is damaged. Call this only if the metadata log has records: the log
-/// then has all that the snapshot had.
+/// Renames the bootstrap snapshot if it is corrupt. Call this only if the metadata log has records, because
+/// the log then contains everything that the snapshot did.
 ///
 /// # Errors
 /// If the file cannot be renamed.

@@ -78,7 +78,7 @@ pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, RaftError> {
     split(bytes(dir, id)?).map_err(|why| RaftError::DamagedSnapshot { path: id.path(dir), why })
 }
 
-/// Renames a damaged snapshot, so that neither this node nor others read it again. Logs the reason `why`.
+/// Renames a corrupt snapshot, so that neither this node nor others read it again. Logs the reason `why`.
 ///
 /// # Errors
 /// If the file cannot be renamed.
@@ -87,7 +87,7 @@ pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), RaftError>
     let to = path.with_extension("checkpoint.damaged");
     fs::rename(&path, &to).map_err(fault(&path))?;
     tracing::warn!(
-        "The metadata snapshot {} is damaged ({why}). It was renamed to {} and may be deleted. This node gets \
+        "The metadata snapshot {} is corrupt ({why}). It was renamed to {} and may be deleted. This node gets \
          the records from an older snapshot, its logs or the active controller",
         path.display(),
         to.display()
@@ -116,7 +116,7 @@ pub(crate) fn remove(dir: &Path, id: SnapshotId) -> Result<(), RaftError> {
 /// Splits a snapshot into its batches and checks each.
 ///
 /// # Errors
-/// If a batch is damaged, or the end is missing.
+/// If a batch is corrupt, or the footer is missing.
 pub fn parse(bytes: Bytes) -> Result<Vec<Batch>, RaftError> {
     split(bytes).map_err(|why| RaftError::InvalidRecords { offset: 0, why })
 }
@@ -129,7 +129,7 @@ pub(crate) fn split(bytes: Bytes) -> Result<Vec<Batch>, String> {
         batch.verify_crc().map_err(|error| error.to_string())?;
         checked.push(batch);
     }
-    // A file that was cut between two batches has no other sign of damage.
+    // If a file was truncated exactly between two batches, the missing footer is the only sign of it.
     match checked.last().is_some_and(control::is_snapshot_footer) {
         true => Ok(checked),
         false => Err("its last batch is missing".into()),
@@ -179,8 +179,10 @@ pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftEr
     Ok(())
 }
 
-/// Runs `write` if `dir` has room for the snapshot beside its reserve. Otherwise logs a warning and returns
-/// false. A wait would block the deletions that make room.
+/// Runs `write` if `dir` has enough free space for the snapshot in addition to its reserve.
+///
+/// Otherwise logs a warning and returns false. It does not wait for space, because that would block the
+/// deletions that free some.
 ///
 /// # Errors
 /// If the disk fails.
@@ -192,7 +194,7 @@ pub fn if_room(
     let room = ottla_storage::check_room(dir, batches.iter().map(|batch| batch.len() as u64).sum());
     match room.map_err(RaftError::from).and_then(|()| write()) {
         Err(fault) if fault.is_disk_full() => {
-            tracing::warn!("The metadata snapshot is left out until the next one is due: {fault}");
+            tracing::warn!("The metadata snapshot was skipped until the next one is due: {fault}");
             Ok(false)
         }
         written => written.map(|()| true),
@@ -202,11 +204,11 @@ pub fn if_room(
 /// Writes a snapshot atomically: after a crash the file is complete or absent.
 pub(crate) fn add(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
     let path = id.path(dir);
-    // Kafka uses the same name for unfinished checkpoints, and deletes them at start.
+    // Kafka uses the same name for unfinished checkpoints, and deletes them at startup.
     let part = path.with_extension("checkpoint.part");
     let mut file = File::create(&part).map_err(fault(&part))?;
     let written = batches.iter().try_for_each(|batch| file.write_all(batch)).and_then(|()| file.sync_all());
-    // A part must not keep a disk full.
+    // Delete the partial file after an error, so that it does not keep the disk full.
     written.map_err(fault(&part)).inspect_err(|_| drop(fs::remove_file(&part)))?;
     fs::rename(&part, &path).map_err(fault(&path))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(fault(dir))

@@ -1,7 +1,7 @@
 //! Decides which process is a static voter, if several claim its node id (ADR 0047).
 //!
-//! Such processes share one raft id, so together they could vote twice. Their directory ids tell them apart.
-//! The process that answers at the voter's address is the voter.
+//! Such processes share one raft id, so together they could vote twice in one term. They can be told apart by
+//! their directory ids, and the one that responds at the voter's configured address counts as the voter.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -36,10 +36,11 @@ impl Holder {
 }
 
 impl Claims {
-    /// Returns true if a message from this directory counts as the node's. `recorded` is the node's directory
-    /// in the metadata log, if that is another one.
+    /// Returns true if a message from the process with this directory id is accepted as coming from the node.
+    /// `recorded` is the node's directory id in the metadata log, if that differs.
     ///
-    /// A new directory may succeed a silent one. A replaced directory must answer at the node's address.
+    /// A new directory may take over from one that has gone silent. A directory that was replaced earlier is
+    /// accepted again only after it has responded at the node's address.
     pub(crate) fn admit(&mut self, node: NodeId, directory: Uuid, recorded: Option<Uuid>) -> bool {
         let Some(holder) = self.holder(node, recorded.unwrap_or(directory)) else { return false };
         let succeeds = holder.is_silent && !holder.replaced.contains(&directory);
@@ -63,7 +64,8 @@ impl Claims {
         }
     }
 
-    /// Returns the node's state, which begins with `directory`. `None` if there are too many nodes.
+    /// Returns the node's state, initialized with `directory` if it is new. `None` if there are too many
+    /// nodes.
     fn holder(&mut self, node: NodeId, directory: Uuid) -> Option<&mut Holder> {
         if self.0.len() >= MAX_MEMBERS {
             self.0.retain(|id, holder| *id == node || !holder.is_silent);

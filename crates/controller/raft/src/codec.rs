@@ -19,12 +19,12 @@ pub struct Codec<M: Machine> {
     /// Decodes the records of a batch, with [`stamp`](Self::stamp) first. Control batches yield records too,
     /// because each takes an offset.
     pub decode: fn(&Batch, LeaderEpoch) -> Decoded<M>,
-    /// Returns the record that carries leader epoch and time of the records after it. This record takes no
-    /// offset in the log.
+    /// Returns a synthetic record that carries the leader epoch and timestamp of the records that follow it.
+    /// It takes no offset in the log.
     pub stamp: fn(LeaderEpoch, Millis) -> M::Record,
     /// Returns the records that rebuild a state.
     pub snapshot: fn(&M::State) -> Vec<M::Record>,
-    /// Returns a number that changes with each record that a snapshot must follow at once.
+    /// Returns a counter that changes with every record after which a snapshot must be written immediately.
     pub forced_snapshots: fn(&M::State) -> u64,
     /// Returns the state before the first record. Keeps the parts of the given state that do not come from
     /// records.

@@ -16,7 +16,7 @@ use crate::{Membership, Voter, VoterEndpoint, membership::MAX_REPLACED};
 
 /// Newest supported `kraft.version`. From 1 on, the voters are in the log.
 pub(crate) const KRAFT_VERSION: i16 = 1;
-/// Tag of the field of a snapshot's voters record that has the replaced directories. Kafka ignores it.
+/// Tag of the field in a snapshot's voters record that lists the replaced directories. Kafka ignores it.
 const REPLACED_TAG: i32 = 10_000;
 
 fn append<T: ottla_codec::Encodable>(
@@ -149,7 +149,7 @@ impl Membership {
     /// Updates the voters from a batch of the metadata log or of a snapshot.
     ///
     /// # Errors
-    /// Reason in words, if the batch is invalid.
+    /// A description of the problem, if the batch is invalid.
     pub fn learn(&mut self, batch: &Batch) -> Result<(), String> {
         if !batch.header.is_control() {
             return Ok(());

@@ -3,9 +3,9 @@
 //! Callers pass time and random numbers with every call ([`Ctx`]). Persistent data is behind [`Disk`].
 //! Effects come out as [`Output`].
 //!
-//! In each round, the caller passes events to the core and then calls [`Core::process`]. The core returns a
-//! message that confirms written data only after the disk has synced the data. To simulate a crash, drop the
-//! core and open another one on the same disk.
+//! In each round, the caller passes events to the core and then calls [`Core::process`]. The core emits a
+//! message that acknowledges written data only after the disk has synced that data. To simulate a crash, drop
+//! the core and open another one on the same disk.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -43,7 +43,7 @@ pub enum Output<'a, M: Machine> {
     Send(Vec<Message>),
     /// The committed state changed.
     Committed(&'a M::State),
-    /// A decision is committed, and this line is in the audit log.
+    /// A decision was committed, and this line was written to the audit log.
     Audited(ottla_state_machine::AuditLine),
     /// Answer to a command. Every token gets exactly one answer, at the latest when the core stops.
     Answer(Token, Result<M::Answer, SubmitError>),
@@ -89,16 +89,17 @@ pub struct Core<M: Machine> {
     contacts: HashMap<u64, view::Contact>,
     /// `Some` while this member must not count as a voter.
     rejoining: Option<rejoin::Rejoining>,
-    /// Messages that do not come from raft-rs. The next round sends them.
+    /// Messages that this crate generates itself, rather than raft-rs. They are sent in the next round.
     own_messages: Vec<Message>,
     stranded: Stranded,
     /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
     next_handover: Millis,
-    /// True once this member is about to stop. It accepts no commands, and passes any leadership on.
+    /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
+    /// leads.
     leaving: bool,
     noted_leader: (Option<NodeId>, LeaderEpoch),
-    /// Sender and reason of the last rejected message. Members repeat a message several times a second, but
-    /// its rejection is logged once.
+    /// Sender and reason of the last rejected message, so that a rejection is logged only once although
+    /// members resend a message several times a second.
     last_refusal: Option<(u64, String)>,
 }
 
@@ -208,7 +209,7 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// True if this member rejoins, or has no vote although the voters have its node id.
+    /// True if this member is rejoining, or cannot vote although its node id is in the list of voters.
     fn awaits_vote(&self) -> bool {
         let is_named = self.quorum.voters.iter().any(|voter| voter.id == self.options.node_id);
         self.is_rejoining() || (is_named && !self.conf().voters.contains(&self.raft_id))
@@ -254,7 +255,8 @@ impl<M: Machine> Core<M> {
         let raft = &self.raw.raft;
         match message.msg_type() {
             MessageType::MsgUnreachable => return self.record_search(&message),
-            // The leader has resigned or restarted, so its followers need not wait for it.
+            // A pre-vote from the leader means that it has resigned or restarted, so its followers need not
+            // wait for the election timeout.
             MessageType::MsgRequestPreVote if from == raft.leader_id && message.term > raft.term => {
                 self.forget_leader();
             }
@@ -369,8 +371,8 @@ impl<M: Machine> Core<M> {
         Ok(())
     }
 
-    /// Writes a vote of an unfinished election into `quorum-state`. Otherwise a Kafka controller that takes
-    /// over could vote again, and the epoch would get a second leader.
+    /// Writes the vote from an unfinished election to `quorum-state`. Otherwise a Kafka controller that takes
+    /// over this directory could vote again, and the epoch could get a second leader.
     fn note_vote(&mut self) -> Result<(), RaftError> {
         let stored = self.raw.store().hard_state();
         let epoch = epoch_of(stored.term);

@@ -1,7 +1,8 @@
 //! Persistent data of a member, as the core sees it: raft's keys, the Kafka-format log, and files beside it.
 //!
-//! Synced writes survive a power cut. Of the unsynced writes, the last ones may be lost. No write is lost in
-//! part, and none is lost if a later one survives.
+//! The core relies on these guarantees: synced writes survive a power failure, and of the unsynced writes,
+//! only the most recent ones may be lost. A write is never lost partially, nor lost while a later one
+//! survives.
 
 use std::{
     ops::ControlFlow,
@@ -28,12 +29,12 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// Receives keys and values until it returns `Break`.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// A change of the keys.
+/// A change to the key-value store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Sets a key.
     Put(Vec<u8>, Vec<u8>),
-    /// Removes all keys from the first one up to, but without, the second.
+    /// Removes all keys from the first one (inclusive) to the second (exclusive).
     DeleteRange(Vec<u8>, Vec<u8>),
 }
 
@@ -57,7 +58,7 @@ pub trait Files: Send + 'static {
     fn read(&self, id: SnapshotId) -> Result<Bytes, RaftError>;
     /// Returns the size of a snapshot in bytes.
     fn size(&self, id: SnapshotId) -> Result<u64, RaftError>;
-    /// Writes a snapshot atomically and syncs it. Waits for room on a full disk.
+    /// Writes a snapshot atomically and syncs it. Waits for free space if the disk is full.
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError>;
     /// Same as [`write`](Self::write), but writes nothing and returns false on a full disk.
     fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
@@ -65,7 +66,7 @@ pub trait Files: Send + 'static {
     }
     /// Deletes a snapshot.
     fn remove(&mut self, id: SnapshotId) -> Result<(), RaftError>;
-    /// Takes a damaged snapshot out of use, and logs the reason `why`.
+    /// Takes a corrupt snapshot out of use, and logs the reason `why`.
     fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError>;
     /// Returns the path of a snapshot, for messages.
     fn path(&self, id: SnapshotId) -> PathBuf;
@@ -79,26 +80,26 @@ pub trait Files: Send + 'static {
 
 /// All persistent data of a member.
 pub struct Disk {
-    /// Raft's keys.
+    /// The key-value store with raft's log and hard state.
     pub keys: Box<dyn Keys>,
     /// Log for committed batches.
     pub log: Box<dyn MetadataLog>,
     /// Snapshots and `quorum-state`.
     pub files: Box<dyn Files>,
-    /// Set to true when the node stops. Writes to a full disk then fail instead of waiting for room.
+    /// Set to true at shutdown. Writes to a full disk then fail instead of waiting for free space.
     pub stopping: Arc<AtomicBool>,
 }
 
 impl Disk {
-    /// Combines a log dir's store, the metadata log, and the directory of that log. `stopping` must be the
-    /// log's own flag ([`SegmentLog::stopping`](crate::SegmentLog::stopping)).
+    /// Combines a log directory's RocksDB store, the metadata log, and the directory of that log. `stopping`
+    /// must be the log's own flag ([`SegmentLog::stopping`](crate::SegmentLog::stopping)).
     pub fn new(store: Store, log: impl MetadataLog, dir: PathBuf, stopping: Arc<AtomicBool>) -> Self {
         let keys = Box::new(StoreKeys(store, Arc::clone(&stopping)));
         Self { keys, log: Box::new(log), files: Box::new(DirFiles(dir, Arc::clone(&stopping))), stopping }
     }
 }
 
-/// Raft's column family of the log dir's RocksDB, and [`Disk::stopping`].
+/// Raft's column family in the log directory's RocksDB store, and [`Disk::stopping`].
 struct StoreKeys(Store, Arc<AtomicBool>);
 
 impl Keys for StoreKeys {
@@ -128,7 +129,8 @@ impl Keys for StoreKeys {
     }
 }
 
-/// Repeats a write until the disk has room or the node stops. The quorum cannot continue without the write.
+/// Retries a write until the disk has space or the node shuts down, because the quorum cannot continue
+/// without it.
 pub(crate) fn wait_for_room<T, E: Into<RaftError>>(
     stopping: &AtomicBool,
     mut write: impl FnMut() -> Result<T, E>,

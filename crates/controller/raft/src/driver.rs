@@ -65,13 +65,13 @@ pub struct Parts<M: Machine> {
     pub initial: M::State,
     /// Persistent data.
     pub disk: Disk,
-    /// Counters of the node.
+    /// Metrics of the node.
     pub metrics: Arc<Metrics>,
     /// Monotonic and wall clock.
     pub clock: Arc<dyn Clock>,
     /// Source of random numbers.
     pub rng: Box<dyn FnMut() -> u64 + Send>,
-    /// Receives the committed state at start and after every change, before the answers are sent.
+    /// Receives the committed state at startup and after every change, before the answers are sent.
     pub publish: Publish<M>,
     /// Sends messages to other members.
     pub transport: Box<dyn Transport>,
@@ -196,7 +196,7 @@ struct Driver<M: Machine> {
     status: watch::Sender<Status>,
     shared: Arc<HandleState>,
     next_token: u64,
-    /// Time at which a stopping member no longer waits for the others. `None` before the stop.
+    /// Time at which a stopping member gives up waiting for the others. `None` until shutdown begins.
     leave_by: Option<Millis>,
     /// Time, status and voters of the last published view, and its number of members with a known log end.
     published_view: Option<(Millis, Status, Membership, usize)>,
@@ -205,7 +205,7 @@ struct Driver<M: Machine> {
 }
 
 impl<M: Machine> Driver<M> {
-    /// Runs until [`Event::Stop`] or a fault. Every caller gets an answer, even after a fault.
+    /// Runs until [`Event::Stop`] or a fatal error. In both cases, every caller gets an answer.
     fn run(mut self) {
         let mut fault = self.serve().err();
         // Answers the callers whose commands are still in the queue.
@@ -337,10 +337,11 @@ impl<M: Machine> Driver<M> {
         let new = self.core.status();
         self.measure_election(new.leader);
         let now = self.clock.ticks();
-        // Publish new voters at once, whatever the age of the view. On a single voter nothing else would wake
-        // this thread to do so later.
+        // Publish new voters immediately, regardless of the view's age, because on a single voter nothing
+        // would wake this thread to do so later.
         let membership = self.core.membership();
-        // A new leader serves requests before its followers answer. Their log ends must not stay unknown.
+        // A new leader serves requests before its followers have responded, so publish again as soon as their
+        // log end offsets become known.
         let heard = self.core.members_heard();
         let fresh = self.published_view.as_ref().is_some_and(|(at, of, voters, heard_then)| {
             (of.leader, of.epoch, *heard_then) == (new.leader, new.epoch, heard)

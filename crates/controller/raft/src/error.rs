@@ -7,11 +7,11 @@ use ottla_types::Offset;
 /// An error that stops the driver.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftError {
-    /// The log dir's store or log failed.
+    /// The log directory's RocksDB store or the log failed.
     #[error("metadata log dir: {0}")]
     Storage(#[from] ottla_storage::Fault),
     /// The store holds data that this version cannot read.
-    #[error("raft store: cannot read {what}; the store is damaged or was written by a newer version")]
+    #[error("raft store: cannot read {what}; the store is corrupt or was written by a newer version")]
     BadStore {
         /// Kind of the unreadable data.
         what: &'static str,
@@ -22,7 +22,7 @@ pub enum RaftError {
     /// The Kafka-format log could not be read or written.
     #[error("metadata log: {0}")]
     Log(String),
-    /// The callback of a read has ended the read early. Nothing has failed.
+    /// The callback of a read stopped it early. This is not a failure.
     #[error("the read of the metadata log was stopped")]
     ReadStopped,
     /// A file beside the log could not be read or written.
@@ -38,10 +38,10 @@ pub enum RaftError {
     InvalidRecords {
         /// Base offset of the batch.
         offset: Offset,
-        /// Reason in words.
+        /// Description of the problem.
         why: String,
     },
-    /// No snapshot or log has a part of the metadata.
+    /// A range of metadata records is missing from all snapshots and logs.
     #[error(
         "{}: restore the metadata directory from a copy, or add a metadata snapshot (a .checkpoint file) that \
          ends after these records",
@@ -53,7 +53,7 @@ pub enum RaftError {
         /// First offset after the missing records.
         to: Offset,
     },
-    /// A snapshot is damaged.
+    /// A snapshot is corrupt.
     #[error(
         "{}. No other snapshot or log has its records. Restore this file from a copy, or copy a newer \
          .checkpoint file from the __cluster_metadata-0 of another node",
@@ -62,10 +62,10 @@ pub enum RaftError {
     DamagedSnapshot {
         /// Path of the file.
         path: PathBuf,
-        /// Reason in words.
+        /// Description of the problem.
         why: String,
     },
-    /// The metadata log is damaged, and raft's log no longer has that part.
+    /// The metadata log is corrupt, and raft's log no longer has that part.
     #[error(
         "{}, and raft's log does not reach back to it: restore the metadata directory from a copy, or add a \
          metadata snapshot (a .checkpoint file) that ends after this offset",
@@ -74,11 +74,11 @@ pub enum RaftError {
     Damaged {
         /// First unreadable offset.
         offset: Offset,
-        /// Reason in words.
+        /// Description of the problem.
         why: String,
     },
     /// The metadata log and raft's log have different batches at the same offset.
-    #[error("{}: one of them is damaged; restore the metadata directory from a copy", self.problem())]
+    #[error("{}: one of them is corrupt; restore the metadata directory from a copy", self.problem())]
     Contradiction {
         /// Base offset of the batch.
         offset: Offset,
@@ -86,7 +86,7 @@ pub enum RaftError {
 }
 
 impl RaftError {
-    /// True if the write can be repeated when the disk has room.
+    /// True if the write failed because the disk is full, and can be retried once there is free space.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         use std::io::ErrorKind::{QuotaExceeded, StorageFull};
@@ -97,16 +97,17 @@ impl RaftError {
         }
     }
 
-    /// Returns the message without the remedy, for a member that repairs the damage by itself.
+    /// Returns the message without the advice for the operator, for a member that repairs the problem by
+    /// itself.
     #[must_use]
     pub fn problem(&self) -> String {
         match self {
             Self::Gap { from, to } => format!("the metadata records from offset {from} up to {to} are lost"),
             Self::DamagedSnapshot { path, why } => {
-                format!("the metadata snapshot {} is damaged ({why})", path.display())
+                format!("the metadata snapshot {} is corrupt ({why})", path.display())
             }
             Self::Damaged { offset, why } => {
-                format!("the metadata log is damaged at offset {offset} ({why})")
+                format!("the metadata log is corrupt at offset {offset} ({why})")
             }
             Self::Contradiction { offset } => {
                 format!("the metadata log differs from raft's log at offset {offset}")

@@ -1,4 +1,4 @@
-//! Interface of the driver's thread to the rest of the process.
+//! The handle through which the rest of the process talks to the driver's thread.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -22,7 +22,7 @@ use crate::{
 
 /// Time in milliseconds after which a silent observer is no longer listed.
 const OBSERVER_EXPIRY_MS: i64 = 300_000;
-/// Time in milliseconds in which the driver learns of only one request of each observer.
+/// Each observer's requests are reported to the driver at most once in this interval, in milliseconds.
 const OBSERVER_NOTICE_MS: i64 = 250;
 
 /// Reason for refusing all messages of a node.
@@ -57,10 +57,10 @@ pub(crate) enum Event<M: Machine> {
 pub(crate) struct HandleState {
     view: Mutex<Arc<QuorumView>>,
     observers: Mutex<HashMap<(NodeId, Uuid), Observer>>,
-    /// Connection over which each peer was heard last.
+    /// The connection that carried each peer's last message.
     connections: Mutex<PeerConnections<PeerInfo>>,
     claims: Mutex<Claims>,
-    /// Observers whose requests the driver has learned of since this time.
+    /// The start of the current interval, and the observers that were reported to the driver in it.
     noticed: Mutex<(Millis, HashSet<NodeId>)>,
 }
 
@@ -158,8 +158,8 @@ impl<M: Machine> Handle<M> {
         self.notify(Event::Step(Box::new(message)));
     }
 
-    /// Accepts messages that a peer of the same cluster sent over `connection`. A node that is no member yet
-    /// announces itself without messages. Messages with the raft id of another node are dropped.
+    /// Accepts messages that a peer of the same cluster sent over `connection`. A node that is not a member
+    /// yet announces itself with an empty list. Messages with the raft id of another node are dropped.
     ///
     /// `sender_raft_id` is the raft id that the peer reports for itself.
     ///
@@ -180,7 +180,8 @@ impl<M: Machine> Handle<M> {
             self.notify(Event::Contested(plain));
             return Err(RejectedSender::DuplicateNodeId);
         }
-        // The voter with this node id has another directory. This connection says nothing about that voter.
+        // If the voter with this node id has a different directory, this connection says nothing about that
+        // voter and is not tracked.
         let known = match recorded {
             Some(_) if !is_plain => None,
             _ => self.shared.connections.lock().heard(connection, sender.id, sender.clone()),
@@ -188,7 +189,7 @@ impl<M: Machine> Handle<M> {
         let own = raft_id(sender.id, sender.directory_id);
         let names = [if is_plain { plain } else { own }, own];
         let mut messages = messages.into_iter().filter(|message| names.contains(&message.from)).peekable();
-        // A node that is no member yet sends no messages, so every announcement is passed on.
+        // A node that is not a member yet sends no messages, so every announcement is passed on.
         if known.as_ref() != Some(&sender) || messages.peek().is_none() {
             self.notify(Event::Seen(sender, sender_raft_id));
         }
@@ -235,7 +236,8 @@ impl<M: Machine> Handle<M> {
         self.notify(Event::SnapshotSent(to, delivered));
     }
 
-    /// Queues an event that may get lost. Raft repeats its messages, and timeouts replace lost reports.
+    /// Queues an event, or drops it if the queue is full. That is safe because raft resends its messages, and
+    /// timeouts make up for lost reports.
     fn notify(&self, event: Event<M>) {
         if self.events.try_send(event).is_err() {
             tracing::debug!("Dropped an event for the metadata quorum: its queue is full");

@@ -1,9 +1,9 @@
 //! Raft ids of members, derived from node id and directory id.
 //!
-//! A node with a replaced disk does not know how it voted before. With the same raft id, it could vote twice
-//! in one term. So the raft id contains the directory, as in KIP-853's replica key. Static voters have a
-//! *plain* raft id without directory, because their quorum does not know directories. They rely on the rules
-//! for rejoining alone (ADR 0025).
+//! A node with a replaced disk does not know how it voted before, so with the same raft id it could vote
+//! twice in one term. The raft id therefore includes the directory id, like KIP-853's replica key. Static
+//! voters have a *plain* raft id without a directory id, because a static quorum does not track directories.
+//! They are protected only by the rules for rejoining (ADR 0025).
 
 use ottla_types::NodeId;
 use uuid::Uuid;
@@ -18,7 +18,7 @@ pub fn raft_id(node: NodeId, directory: Uuid) -> u64 {
     (folded << 32) | (u64::from(node.unsigned_abs()) + 1)
 }
 
-/// Returns the node id of a member; `None` if the number is no valid raft id.
+/// Returns the node id of a member, or `None` if the number is not a valid raft id.
 pub fn node_of(raft_id: u64) -> Option<NodeId> {
     let low = u32::try_from(raft_id & u64::from(u32::MAX)).expect("32 bits");
     low.checked_sub(1).and_then(|id| NodeId::try_from(id).ok())

@@ -6,9 +6,9 @@
 //! raft term as leader epoch. It is then appended to a Kafka-format log, `__cluster_metadata`
 //! ([`MetadataLog`]), and applied to the machine's state.
 //!
-//! Raft's own log is a column family of the log dir's RocksDB. Each entry is synced there before this member
-//! confirms it. The Kafka-format log is synced rarely. If a crash removes its last batches, they are restored
-//! from raft's log.
+//! Raft's own log is a column family in the log directory's RocksDB store, and each entry is synced there
+//! before this member acknowledges it. The Kafka-format log is synced only rarely, because batches that it
+//! loses in a crash are restored from raft's log.
 //!
 //! [`Core`] is one member without a thread, clock or disk; tests and the simulator run it directly. [`start`]
 //! runs a `Core` on its own thread. This crate does not know which machine it runs: a [`Codec`] translates

@@ -41,7 +41,8 @@ pub struct Membership {
     pub kraft_version: i16,
     /// Current voters.
     pub voters: Vec<Voter>,
-    /// Directories that have lost their vote, newest first. Their machines may return.
+    /// Directory ids of former voters, newest first. They are remembered because their machines may come
+    /// back.
     pub replaced: Vec<Uuid>,
 }
 
@@ -51,7 +52,8 @@ impl Membership {
         Self { kraft_version, voters, replaced: Vec::new() }
     }
 
-    /// Sets the voters, and remembers the directories that leave. A successor may be added much later.
+    /// Sets the voters, and remembers the directory ids of the removed ones, because a successor may be added
+    /// much later.
     pub(crate) fn set_voters(&mut self, voters: Vec<Voter>) {
         for old in std::mem::replace(&mut self.voters, voters) {
             if !old.directory_id.is_nil() {

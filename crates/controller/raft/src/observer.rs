@@ -1,5 +1,6 @@
-//! Rules of an observer of the metadata quorum (KIP-595, KIP-630, KIP-853). Pure: answers of controllers go
-//! in, actions on the local log come out.
+//! The protocol logic of an observer of the metadata quorum (KIP-595, KIP-630, KIP-853).
+//!
+//! It does no I/O: it takes the controllers' responses and returns actions to perform on the local log.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -36,14 +37,14 @@ pub const MAX_WAIT_MS: i32 = 500;
 /// Maximum size of a snapshot in bytes. A larger one is refused.
 const SNAPSHOT_MAX: i64 = 4 << 30;
 
-/// Identity of this node, and its limits for answers.
+/// Identity of this node, and its size limits for responses.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// Node id.
     pub node_id: NodeId,
-    /// Id of the cluster that the log dirs are formatted for.
+    /// Id of the cluster that the log directories are formatted for.
     pub cluster_id: Arc<str>,
-    /// Id of the log dir that has the metadata log.
+    /// Id of the log directory that holds the metadata log.
     pub directory_id: Uuid,
     /// `controller.quorum.fetch.max.bytes`.
     pub max_bytes: i32,
@@ -74,12 +75,12 @@ pub enum NextRequest {
     },
 }
 
-/// The reaction to an answer.
+/// What to do after a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Append these batches, if any. Then apply all records below the high watermark.
     Append {
-        /// Batches. The last one may be cut off.
+        /// Record batches, of which the last one may be incomplete.
         records: Bytes,
         /// First offset that is not committed.
         high_watermark: Offset,
@@ -103,11 +104,11 @@ pub enum Action {
         /// True if the snapshot ends with these bytes.
         last: bool,
     },
-    /// Send the request again, to the leader that the answer names.
+    /// Send the request again, to the leader that the response names.
     AskLeader,
-    /// The controller belongs to another cluster. Ignore its answer. The text explains this to the operator.
+    /// The controller belongs to another cluster, so ignore its response. The text is for the operator.
     Foreign(String),
-    /// Retry after a while. The text is a warning for the operator, if there is a reason for one.
+    /// Retry after a backoff. The text, if any, is a warning for the operator.
     Wait(Option<String>),
 }
 
@@ -125,7 +126,7 @@ pub struct Observer {
     next_bootstrap: usize,
     epoch: LeaderEpoch,
     leader: Option<ControllerAddress>,
-    /// The highest value that any leader has sent.
+    /// The highest high watermark that any leader has sent.
     high_watermark: Offset,
     next_request: NextRequest,
 }
@@ -153,7 +154,7 @@ impl Observer {
         }
     }
 
-    /// Notes the `kraft.version` of the local log.
+    /// Records the `kraft.version` of the local log.
     pub fn set_kraft_version(&mut self, version: i16) {
         self.is_static = version == 0;
     }
@@ -176,8 +177,8 @@ impl Observer {
         self.next_request
     }
 
-    /// Chooses another controller for the next request, because this one did not answer or sent an invalid
-    /// answer.
+    /// Chooses another controller for the next request, because this one did not respond or sent an invalid
+    /// response.
     pub fn failed(&mut self) {
         self.leader = None;
         self.next_bootstrap = self.next_bootstrap.wrapping_add(1);
@@ -230,7 +231,7 @@ impl Observer {
             .with_topics(vec![topic])
     }
 
-    /// Processes the answer to [`fetch`](Self::fetch).
+    /// Processes the response to [`fetch`](Self::fetch).
     pub fn fetched(&mut self, mut answer: FetchResponse, end: LogEnd) -> Action {
         if answer.error_code != 0 {
             return self.refused(ErrorCode(answer.error_code));
@@ -276,7 +277,7 @@ impl Observer {
         Action::Append { records, high_watermark: self.high_watermark }
     }
 
-    /// Processes the answer to [`fetch_snapshot`](Self::fetch_snapshot).
+    /// Processes the response to [`fetch_snapshot`](Self::fetch_snapshot).
     pub fn fetched_snapshot(&mut self, mut answer: FetchSnapshotResponse) -> Action {
         let NextRequest::Snapshot { id, position } = self.next_request else { return Action::Wait(None) };
         if answer.error_code != 0 {
@@ -292,7 +293,7 @@ impl Observer {
         let endpoints = endpoints.map(|at| (at.node_id.0, (Arc::from(at.host.as_str()), at.port))).collect();
         let leader = (piece.current_leader.leader_id.0, piece.current_leader.leader_epoch);
         if let Some(action) = self.follow(ErrorCode(piece.error_code), leader, &endpoints) {
-            // The snapshot is gone, or another controller leads. The answer to the next Fetch names the
+            // The snapshot is gone, or another controller leads. The response to the next Fetch names the
             // current snapshot.
             self.next_request = NextRequest::Log;
             return action;
@@ -314,7 +315,7 @@ impl Observer {
         Action::AppendToSnapshot { id, bytes, last }
     }
 
-    /// Updates leader and epoch from an answer. Returns `None` if the rest of the answer is valid.
+    /// Updates the leader and epoch from a response. Returns `None` if the rest of the response can be used.
     fn follow(
         &mut self,
         error: ErrorCode,
@@ -358,7 +359,7 @@ impl Observer {
                 | ErrorCode::SNAPSHOT_NOT_FOUND
         );
         self.failed();
-        Some(Action::Wait((!expected).then(|| format!("The controller's answer was {error}"))))
+        Some(Action::Wait((!expected).then(|| format!("The controller responded with {error}"))))
     }
 
     fn refused(&mut self, error: ErrorCode) -> Action {
@@ -397,7 +398,7 @@ pub fn truncation_offset(
     }
 }
 
-/// Returns the only partition of an answer.
+/// Returns the only partition of a response.
 #[cfg(test)]
 fn partition(answer: &mut FetchResponse) -> &mut ottla_codec::messages::fetch_response::PartitionData {
     &mut answer.responses[0].partitions[0]

@@ -1,4 +1,4 @@
-//! Tests of the observer with all kinds of answers.
+//! Tests of the observer with all kinds of responses.
 
 use ottla_codec::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,

@@ -19,8 +19,8 @@ pub struct Options {
     /// Election timeout in milliseconds. A voter that knows no leader for this time starts an election. Each
     /// voter adds a random delay, which is shorter than the timeout.
     pub election_ms: i64,
-    /// `controller.quorum.fetch.timeout.ms`: the longest silence of the leader before a voter starts an
-    /// election, the random delay included. At least two election timeouts apply.
+    /// `controller.quorum.fetch.timeout.ms`: how long the leader may be silent before a voter starts an
+    /// election, including the random delay. The effective value is at least twice the election timeout.
     pub fetch_timeout_ms: i64,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub max_bytes_between_snapshots: u64,

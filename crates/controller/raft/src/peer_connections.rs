@@ -1,7 +1,7 @@
-//! The connection of each peer's last message.
+//! Tracks which connection carried each peer's last message.
 //!
-//! When this connection closes, the peer's process has probably ended. Older connections do not show that:
-//! after a network failure, they can stay open on this side for minutes.
+//! When that connection closes, the peer's process has probably exited. Older connections prove nothing,
+//! because after a network failure they can stay open on this side for minutes.
 
 use std::collections::HashMap;
 
@@ -56,7 +56,7 @@ mod tests {
         let mut peers = PeerConnections::default();
         assert_eq!(peers.heard(1, 7, 'a'), None);
         assert_eq!(peers.heard(3, 8, 'x'), None);
-        // The node gave up connection 1, but this side has not noticed.
+        // The node abandoned connection 1, but this side has not noticed.
         assert_eq!(peers.heard(2, 7, 'b'), None);
         assert_eq!(peers.heard(2, 7, 'c'), Some('b'));
         assert_eq!(peers.closed(2), Some((7, 'c')));

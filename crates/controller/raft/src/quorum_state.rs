@@ -1,6 +1,8 @@
-//! Kafka's `quorum-state` file, which names the last leader. A Kafka controller needs the file if it takes
-//! over the directory. Ottla stores its own vote in raft's store. It reads only the epoch from this
-//! file. A store with an earlier term has lost writes, or Kafka has used the directory.
+//! Kafka's `quorum-state` file, which names the last leader.
+//!
+//! The file is written for a Kafka controller that takes over the directory, since Ottla keeps its own vote
+//! in raft's store. Ottla reads only the epoch from it: if raft's store has an earlier term, then the store
+//! has lost writes or Kafka has used the directory.
 
 use std::{
     fs::{self, File},
@@ -26,9 +28,9 @@ pub(crate) fn epoch(dir: &Path) -> Result<Option<LeaderEpoch>, RaftError> {
     Ok(value.and_then(|value| value.get("leaderEpoch")?.as_i64()).and_then(|epoch| i32::try_from(epoch).ok()))
 }
 
-/// Writes the leader in version 0 of the format, the only one that Kafka 3.7 reads. Later versions read it
-/// with each `kraft.version`. Kafka compares the voters with its own only if the list is not empty.
-/// Either `leader` or `vote` is -1.
+/// Writes the file in version 0 of the format, which is the only one that Kafka 3.7 reads, and which later
+/// releases read with any `kraft.version`. The list of voters is left empty, so that Kafka does not compare
+/// it with its own. Either `leader` or `vote` is -1.
 pub(crate) fn write(dir: &Path, leader: NodeId, vote: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
     let path = dir.join(NAME);
     let part = dir.join("quorum-state.tmp");
@@ -39,7 +41,7 @@ pub(crate) fn write(dir: &Path, leader: NodeId, vote: NodeId, epoch: LeaderEpoch
     let write = || {
         let mut file = File::create(&part)?;
         file.write_all(text.as_bytes())?;
-        // Without this sync, a power cut could leave an empty file under the new name.
+        // Without this sync, a power failure could leave an empty file under the new name.
         file.sync_all()?;
         fs::rename(&part, &path)
     };

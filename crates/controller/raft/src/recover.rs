@@ -1,8 +1,8 @@
-//! Recovery after a stop or crash: reads the newest intact checkpoint, then the metadata log, then the
+//! Recovery after a shutdown or crash: reads the newest intact checkpoint, then the metadata log, then the
 //! entries that only raft's log has.
 //!
-//! If these do not fit together, a member with other voters gives up raft's state and rejoins (ADR 0025). A
-//! single voter continues from the metadata log, if that log is complete (ADR 0009).
+//! If these are inconsistent, a member of a quorum with several voters discards raft's state and rejoins (ADR
+//! 0025). A single voter continues from the metadata log instead, provided that log is complete (ADR 0009).
 
 use std::collections::VecDeque;
 
@@ -67,7 +67,8 @@ pub(crate) fn recover<M: Machine>(
         }
     }
     let noted_term = u64::try_from(files.noted_epoch()?.unwrap_or(0)).unwrap_or(0);
-    // The first voter of a dynamic quorum looks alone without its logs, although others may have joined.
+    // The first voter of a dynamic quorum looks like a single voter if it has lost both logs, although other
+    // voters may have joined since.
     let has_lost_all =
         raft.is_none() && replayed.end == 0 && noted_term > 0 && replayed.quorum.kraft_version > 0;
     let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
@@ -95,19 +96,20 @@ pub(crate) fn recover<M: Machine>(
         store.set_rejoining(true)?;
     }
     chosen.damaged.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
-    // The stored voters prove that their change is committed. A leader can offer no snapshot before it has
-    // applied that change, and the quorum may need a voter that waits for a snapshot.
+    // A stored membership change was necessarily committed, so raise the commit index to it. A leader cannot
+    // offer a snapshot until it has applied that change, and the quorum may depend on a voter that is waiting
+    // for a snapshot.
     store.committed_at_least(applied.max(store.conf_index()));
     Ok(Recovered { replayed, store, log, files, applied, compaction_points })
 }
 
-/// True if the metadata log has records after `raft_end`. Every batch is in raft's log first, so Kafka has
-/// written these records, or the store has lost writes.
+/// True if the metadata log has records after `raft_end`. Ottla writes every batch to raft's log first, so
+/// either Kafka wrote these records or raft's store has lost writes.
 fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
     if log.end() <= raft_end {
         return false;
     }
-    // A damaged base offset also moves the end of the log. Counting the records does not depend on it.
+    // A corrupt base offset also moves the end of the log, so count the records instead of trusting it.
     let mut end = log.start();
     let read = log.read(end, &mut |batch| {
         end += i64::from(batch.header.last_offset_delta) + 1;
@@ -116,13 +118,15 @@ fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
     read.is_err() || end > raft_end
 }
 
-/// True if raft's state does not belong to the metadata log, or has no value.
+/// True if raft's state must be discarded, because it does not match the metadata log or holds nothing worth
+/// keeping.
 fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
     if raft.lost_term().is_some() && raft.last() <= 1 {
         // No leader has reached this member yet. The operator may still change `controller.quorum.voters`.
         return replayed.quorum.kraft_version == 0;
     }
-    // Ottla syncs a new term before it writes anything in it. A later epoch in the metadata log is Kafka's.
+    // Ottla syncs a new term before it writes anything in it, so a later epoch in the metadata log must come
+    // from Kafka.
     u64::try_from(replayed.epoch).is_ok_and(|epoch| epoch > raft.hard_state().term)
 }
 
@@ -177,7 +181,7 @@ pub(crate) fn conf_change(entry: &Entry) -> Result<ConfChangeV2, RaftError> {
     }
 }
 
-/// Points at which raft's log may be compacted, at regular distances.
+/// Evenly spaced points at which raft's log may be compacted.
 pub(crate) struct CompactionPoints {
     last: u64,
     step: u64,

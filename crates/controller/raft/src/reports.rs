@@ -1,22 +1,22 @@
 //! Decides when a member that lost its raft state may vote again (ADR 0025).
 //!
-//! The member does not know how it voted, or which entries it confirmed. The other voters know enough
-//! together. A candidate that got its vote has that term. A leader that counted its confirmation has that
-//! entry. So the member asks all other voters for their terms and the ends of their logs.
+//! The member does not know how it voted or which entries it acknowledged, but the other voters together know
+//! enough: a candidate that got its vote has that term, and a leader that counted its acknowledgement has
+//! that entry. The member therefore asks all other voters for their terms and the ends of their logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of members. Further ones are ignored, and a message that names more is rejected.
 pub(crate) const MAX_MEMBERS: usize = 1000;
 
-/// End of a raft log. The order is raft's: the greater log is more up to date.
+/// The end of a raft log. Positions are ordered as in raft: the greater one is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) term: u64,
     pub(crate) index: u64,
 }
 
-/// A member's answer to the question how far its log is.
+/// A member's report on the state of its log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     /// End of its log.
@@ -35,7 +35,7 @@ pub(crate) struct VoterReports {
     reports: BTreeMap<u64, Report>,
     /// Members that have sent any message.
     heard: BTreeSet<u64>,
-    /// True if a leader has reported that this member is no voter.
+    /// True if a leader has reported that this member is not a voter.
     is_observer: bool,
 }
 
@@ -57,15 +57,16 @@ impl VoterReports {
         if before.is_none() && self.reports.len() >= MAX_MEMBERS {
             return false;
         }
-        // Each report covers all that happened before the loss. Later ones must not move the goal away.
+        // Any report covers everything from before the loss, so keep the lowest position. Otherwise the goal
+        // would keep moving as the log grows.
         report.position = report.position.min(before.unwrap_or(report.position));
         self.is_observer |= report.is_final && !report.voters.contains(&self.own);
         self.reports.insert(from, report);
         before.is_none()
     }
 
-    /// Returns the voters that must report. `known` are the voters that this member knows. They may be
-    /// outdated, so the voters that these know count, too.
+    /// Returns the voters that must report. `known` lists the voters that this member knows of. That list may
+    /// be outdated, so the voters that they report are included too.
     fn voters(&self, known: &[u64]) -> BTreeSet<u64> {
         let reports = self.reports.iter().filter(|(from, _)| known.is_empty() || known.contains(from));
         reports.flat_map(|(_, report)| &report.voters).chain(known).copied().collect()
@@ -87,8 +88,8 @@ impl VoterReports {
         voters.filter(|id| *id != self.own && !self.reports.contains_key(id)).collect()
     }
 
-    /// Returns a position that covers every entry that this member may have confirmed. `None` while reports
-    /// are missing.
+    /// Returns a position that covers every entry that this member may have acknowledged, or `None` while
+    /// reports are missing.
     pub(crate) fn goal(&self, known: &[u64]) -> Option<Position> {
         let is_complete = self.is_observer || self.missing(known).is_empty();
         if is_complete { self.reports.values().map(|report| report.position).max() } else { None }

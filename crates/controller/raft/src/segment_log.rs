@@ -1,4 +1,4 @@
-//! The Kafka-format metadata log on disk: `__cluster_metadata-0` in a log dir.
+//! The Kafka-format metadata log on disk: `__cluster_metadata-0` in a log directory.
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -8,7 +8,7 @@ use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{MetadataLog, RaftError, disk::wait_for_room};
 
-/// The metadata log of a log dir.
+/// The metadata log of a log directory.
 #[derive(Debug)]
 pub struct SegmentLog {
     log: Log,
@@ -39,8 +39,7 @@ impl SegmentLog {
         self.log.reader()
     }
 
-    /// Returns a flag to set when the node stops. Appends to a full disk then fail instead of waiting for
-    /// room.
+    /// Returns a flag to set at shutdown. Appends to a full disk then fail instead of waiting for free space.
     pub fn stopping(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.stopping)
     }

@@ -6,7 +6,7 @@ use ottla_types::{LeaderEpoch, NodeId, Offset};
 /// divided into several batches, or refused if their command is not divisible.
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
 
-/// Reason why a command has no answer.
+/// The reason why a submitted command got no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// This node is not the leader. The command had no effect.
@@ -44,12 +44,12 @@ pub struct Status {
     pub epoch: LeaderEpoch,
     /// True if this node is the active controller and accepts commands.
     pub is_active: bool,
-    /// True while this node rejoins, or waits for the vote that it had with another directory (ADR 0025).
+    /// True while this node is rejoining, or is waiting to regain its vote with a new directory (ADR 0025).
     pub awaits_vote: bool,
     /// First offset that is not committed.
     pub high_watermark: Offset,
     /// `kraft.version`.
     pub kraft_version: i16,
-    /// RaftError that stopped the driver, if one did.
+    /// The message of the error that stopped the driver, if any.
     pub fault: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! Raft's log and hard state in a key-value store. In production this is the column family `Raft` of a log
-//! dir's RocksDB.
+//! Raft's log and hard state in a key-value store. In production, this is the column family `Raft` of a log
+//! directory's RocksDB store.
 //!
 //! | Key | Value |
 //! |---|---|
@@ -44,7 +44,7 @@ fn entry_key(index: u64) -> [u8; 9] {
     key
 }
 
-/// Point at which raft's log begins, or may be cut.
+/// A point at which raft's log begins, or up to which it may be compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CompactionPoint {
     /// Index of the last entry before the log. That entry was deleted or never existed.
@@ -72,7 +72,7 @@ impl CompactionPoint {
     }
 }
 
-/// First state of a store.
+/// The initial state of a new store.
 pub(crate) struct Beginning {
     pub(crate) raft_id: u64,
     /// Without voters, the member waits for a leader's snapshot.
@@ -120,8 +120,8 @@ fn number(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, Raf
 }
 
 impl RaftStore {
-    /// Opens an existing store. Returns the keys unchanged if raft has never run on them, or its first keys
-    /// are lost.
+    /// Opens an existing store. Returns `keys` unchanged as the inner error if raft has never run on them, or
+    /// if the keys written at creation have been lost.
     pub(crate) fn open(keys: Box<dyn Keys>) -> Result<Result<Self, Box<dyn Keys>>, RaftError> {
         let Some(cut) = keys.get(CUT)? else { return Ok(Err(keys)) };
         let cut = CompactionPoint::decode(&cut)?;
@@ -165,8 +165,8 @@ impl RaftStore {
             put(HARD_STATE, hard_state.encode_to_vec()),
         ];
         changes.extend(lost_term.map(|term| put(REJOINING, term.to_be_bytes().to_vec())));
-        // An empty disk needs no sync. Nothing depends on this write before the first vote or entry, and
-        // their write syncs this one, too.
+        // An empty disk needs no sync, because nothing depends on this write before the first vote or entry,
+        // and writing those syncs this write too.
         let sync = old.is_ok() || lost_term.is_some_and(|term| term > 0);
         let mut keys = old.map_or_else(|keys| keys, |old| old.keys);
         keys.write(changes, sync)?;
@@ -233,8 +233,8 @@ impl RaftStore {
         &self.conf_state
     }
 
-    /// Returns the index of the last change of the members that was applied. After a power cut, this index
-    /// can be ahead of the metadata log's end. Changes up to this index must not be applied again.
+    /// Returns the index of the last membership change that was applied. Changes up to this index must not be
+    /// applied again, even though it can be ahead of the metadata log's end after a power failure.
     pub(crate) fn conf_index(&self) -> u64 {
         self.conf_index
     }
@@ -266,8 +266,8 @@ impl RaftStore {
             self.hard_state = hard_state.clone();
         }
         if entries.is_empty() && !sync {
-            // Only the commit index moved. Recovery derives it from the entries, and the next write contains
-            // it.
+            // Only the commit index moved, which needs no write: recovery derives it from the entries, and
+            // the next write includes it.
             return Ok(());
         }
         let mut changes = vec![put(HARD_STATE, self.hard_state.encode_to_vec())];
@@ -308,7 +308,8 @@ impl RaftStore {
     pub(crate) fn set_conf_state(&mut self, conf_state: ConfState, index: u64) -> Result<(), RaftError> {
         self.conf_state = conf_state;
         self.conf_index = index;
-        // A snapshot lists the members. A new member would refuse a snapshot that does not list it.
+        // Drop the cached snapshot, which lists the old members. A new member would refuse a snapshot that
+        // does not list it.
         self.snapshot = None;
         let state = put(CONF_STATE, self.conf_state.encode_to_vec());
         self.keys.write(vec![state, put(CONF_INDEX, index.to_be_bytes().to_vec())], true)
@@ -323,7 +324,7 @@ impl RaftStore {
             let gone = self.cache.pop_front().expect("checked above");
             self.cache_bytes -= gone.data.len();
         }
-        // Needs no sync: after a power cut, superfluous entries come back.
+        // No sync is needed, because at worst a power failure brings back entries that are no longer needed.
         self.keys.write(changes, false)
     }
 

@@ -1,7 +1,9 @@
-//! Finds observers that are *stranded*: they reach a follower, but not the leader (ADR 0047).
+//! Detects observers that are *stranded*: they can reach a follower, but not the leader (ADR 0047).
 //!
-//! An observer without an answer from the leader asks the other controllers. So a stranded observer shows
-//! that it is alive, and a dead one does not.
+//! A leader that is still connected to the other voters keeps its leadership even if most observers cannot
+//! reach it. On its own, it cannot tell such an observer from a dead one. However, an observer that gets no
+//! response from the leader tries the other controllers, which report its requests to the leader. If a
+//! majority of the observers is stranded, the leader hands over to the follower that most of them can reach.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +11,11 @@ use ottla_types::{Millis, NodeId};
 
 /// Maximum number of observers to remember. Further ones are ignored.
 pub(crate) const MAX_OBSERVERS: usize = 10_000;
-/// Number of fetch timeouts after which a request no longer counts. An observer asks the controllers in turn.
+/// Number of fetch timeouts after which a request is forgotten. An observer tries the controllers in turn, so
+/// its requests to any one follower are several timeouts apart.
 const MEMORY_TIMEOUTS: i64 = 6;
 
-/// A leader's knowledge about the observers' requests in its term.
+/// The leader's record of which controllers the observers have contacted during its term.
 #[derive(Debug)]
 pub(crate) struct Stranded {
     /// `controller.quorum.fetch.timeout.ms`.
@@ -47,7 +50,8 @@ impl Stranded {
     pub(crate) fn asked_follower(&mut self, observer: NodeId, follower: u64, now: Millis) {
         let margin_ms = self.timeout_ms / 2;
         let Some(requests) = self.requests(observer) else { return };
-        // The observer's next request, to the leader, may overtake the follower's report.
+        // Ignore a report that arrives just after a request to the leader, because the observer's next
+        // request, to the leader, may have overtaken the follower's report.
         if requests.to_leader.is_none_or(|at| now.since(at) > margin_ms) {
             requests.searches_since.get_or_insert(now);
             requests.to_followers.insert(follower, now);
@@ -59,11 +63,11 @@ impl Stranded {
         has_room.then(|| self.observers.entry(observer).or_default())
     }
 
-    /// Returns the one of `followers` that should lead, and the stranded observers, if these are the
-    /// majority.
+    /// If a majority of the observers is stranded, returns the one of `followers` that should take over,
+    /// together with the stranded observers.
     ///
-    /// An observer that never reached this leader counts only if it reaches that follower. So the leadership
-    /// does not circle among voters that are equally hard to reach.
+    /// An observer that has never reached this leader counts only if it can reach that follower. Otherwise
+    /// leadership would keep rotating among voters that are equally hard to reach.
     pub(crate) fn better_leader(
         &mut self,
         followers: impl Iterator<Item = u64>,
@@ -90,7 +94,7 @@ impl Stranded {
 mod tests {
     use super::*;
 
-    /// Observers 1 to 3 have asked the leader at time 0.
+    /// Returns a state in which observers 1 to 3 have contacted the leader at time 0.
     fn connected() -> Stranded {
         let mut stranded = Stranded::new(2000);
         (1..=3).for_each(|id| stranded.asked_leader(id, Millis(0)));

@@ -1,4 +1,4 @@
-//! In-memory disks for simulations and tests. A simulated power cut discards unsynced data.
+//! In-memory disks for simulations and tests. A simulated power failure discards unsynced data.
 
 use std::{
     collections::BTreeMap,
@@ -84,7 +84,7 @@ impl MetadataLog for MemoryLog {
     }
 }
 
-/// Written data, and the part of it that survives a power cut.
+/// The written data, and the synced copy of it that survives a power failure.
 #[derive(Default)]
 struct Contents {
     keys: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -137,7 +137,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Simulates a power cut: discards all unsynced data, and accepts writes again.
+    /// Simulates a power failure: discards all unsynced data, and accepts writes again.
     pub fn crash(&self) {
         let mut contents = self.contents();
         contents.keys = contents.synced_keys.clone();
@@ -145,13 +145,13 @@ impl MemoryDisk {
         contents.writes_left = None;
     }
 
-    /// Lets every write after the next `writes` fail, as if the process were killed then. After
-    /// [`crash`](Self::crash) or [`keep`](Self::keep), writes succeed again.
+    /// Makes every write after the next `writes` fail, as if the process had been killed at that point.
+    /// Writes succeed again after [`crash`](Self::crash) or [`keep`](Self::keep).
     pub fn fail_after(&self, writes: u64) {
         self.contents().writes_left = Some(writes);
     }
 
-    /// Accepts writes again without losing data: only the process was killed.
+    /// Simulates the restart of a killed process: keeps the unsynced data, and accepts writes again.
     pub fn keep(&self) {
         self.contents().writes_left = None;
     }

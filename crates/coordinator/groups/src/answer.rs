@@ -1,4 +1,4 @@
-//! Answers of the coordinator. Each kind of answer can carry an error.
+//! Responses of the group coordinator, independent of API versions.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,54 +14,54 @@ use crate::{
     },
 };
 
-/// An answer. [`Ask`](ottla_state_machine::Ask) names the variant for each question.
+/// The response to a command. [`Ask`](ottla_state_machine::Ask) maps each request type to its variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Answer to JoinGroup.
+    /// Response to JoinGroup.
     Join(JoinAnswer),
-    /// Answer to SyncGroup.
+    /// Response to SyncGroup.
     Sync(SyncAnswer),
-    /// Answer to Heartbeat.
+    /// Response to Heartbeat.
     Heartbeat(ErrorCode),
-    /// Answer to LeaveGroup.
+    /// Response to LeaveGroup.
     Leave(LeaveAnswer),
-    /// Answer to OffsetCommit.
+    /// Response to OffsetCommit.
     OffsetCommit(OffsetCommitAnswer),
-    /// Answer to OffsetFetch.
+    /// Response to OffsetFetch.
     OffsetFetch(OffsetFetchAnswer),
-    /// Answer to OffsetDelete.
+    /// Response to OffsetDelete.
     OffsetDelete(OffsetDeleteAnswer),
-    /// Answer to DescribeGroups.
+    /// Response to DescribeGroups.
     Describe(Result<DescribedGroup, ApiError>),
-    /// Answer to ConsumerGroupHeartbeat.
+    /// Response to ConsumerGroupHeartbeat.
     ConsumerHeartbeat(Result<ConsumerAnswer, ApiError>),
-    /// Answer to ConsumerGroupDescribe.
+    /// Response to ConsumerGroupDescribe.
     ConsumerDescribe(Result<DescribedConsumerGroup, ApiError>),
-    /// Answer to StreamsGroupHeartbeat.
+    /// Response to StreamsGroupHeartbeat.
     StreamsHeartbeat(Result<StreamsAnswer, ApiError>),
-    /// Answer to StreamsGroupDescribe.
+    /// Response to StreamsGroupDescribe.
     StreamsDescribe(Result<DescribedStreamsGroup, ApiError>),
-    /// Answer to StreamsGroupTopologyDescriptionUpdate.
+    /// Response to StreamsGroupTopologyDescriptionUpdate.
     DescriptionUpdate(Result<(), ApiError>),
-    /// Answer to ShareGroupHeartbeat.
+    /// Response to ShareGroupHeartbeat.
     ShareHeartbeat(Result<ShareAnswer, ApiError>),
-    /// Answer to ShareGroupDescribe.
+    /// Response to ShareGroupDescribe.
     ShareDescribe(Result<DescribedShareGroup, ApiError>),
     /// True if the share group has the member.
     ShareMember(Result<bool, ErrorCode>),
-    /// The partitions of a share group that have state.
+    /// The partitions of a share group whose state is initialized at the share coordinator.
     SharePartitions(BTreeMap<TopicId, StateTopic>),
-    /// Answer to AlterShareGroupOffsets.
+    /// Response to AlterShareGroupOffsets.
     ShareOffsetsAlter(AlterOffsetsAnswer),
-    /// Answer to DeleteShareGroupOffsets.
+    /// Response to DeleteShareGroupOffsets.
     ShareOffsetsDelete(DeleteOffsetsAnswer),
-    /// Answer to ListGroups, sorted by group id.
+    /// Response to ListGroups, sorted by group id.
     List(Vec<ListedGroup>),
-    /// Answer to commands that return only an error code.
+    /// Response to commands that return only an error code.
     Done(ErrorCode),
 }
 
-/// Answer to JoinGroup: the new generation, or an error.
+/// Response to JoinGroup: the new generation, or an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinAnswer {
     /// `NONE`, or why the member did not join.
@@ -94,7 +94,7 @@ pub struct JoinedMember {
 }
 
 impl JoinAnswer {
-    /// Returns an error answer.
+    /// Returns an error response.
     pub fn refusal(member_id: &Arc<str>, error: ErrorCode) -> Self {
         Self {
             error,
@@ -109,7 +109,7 @@ impl JoinAnswer {
     }
 }
 
-/// Answer to SyncGroup: the member's assignment.
+/// Response to SyncGroup: the member's assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncAnswer {
     /// `NONE`, or why there is no assignment.
@@ -123,13 +123,13 @@ pub struct SyncAnswer {
 }
 
 impl SyncAnswer {
-    /// Returns an error answer.
+    /// Returns an error response.
     pub fn refusal(error: ErrorCode) -> Self {
         Self { error, protocol_type: None, protocol_name: None, assignment: Bytes::new() }
     }
 }
 
-/// Answer to LeaveGroup: one error for the whole request, or one per member.
+/// Response to LeaveGroup: one error for the whole request, or one per member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveAnswer {
     /// `NONE`, or why no member left.
@@ -159,18 +159,18 @@ impl LeftMember {
     }
 }
 
-/// Answer to OffsetCommit: one error for the whole request, or one per partition in the order of the request.
+/// Response to OffsetCommit: one error for the whole request, or one per partition in request order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitAnswer {
     /// `NONE`, or why no offset was committed.
     pub error: ErrorCode,
     /// One error code per partition, by topic: `NONE`, or why the offset was not committed.
     pub topics: Vec<Vec<ErrorCode>>,
-    /// The group, if it had no offset yet in one of the topics.
+    /// The group id, if this is the group's first commit for at least one of the topics.
     pub first_of: Option<Arc<str>>,
 }
 
-/// Answer to OffsetFetch.
+/// Response to OffsetFetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetFetchAnswer {
     /// `NONE`, or why no offset is returned.
@@ -201,7 +201,7 @@ pub struct FetchedPartition {
     pub leader_epoch: i32,
     /// The committed metadata.
     pub metadata: Arc<str>,
-    /// Wall clock of the commit, in milliseconds. `None` without a commit.
+    /// Wall-clock time of the commit, in milliseconds. `None` if no offset is committed.
     pub committed_ms: Option<i64>,
     /// `NONE` or `UNSTABLE_OFFSET_COMMIT`.
     pub error: ErrorCode,
@@ -221,7 +221,7 @@ impl FetchedPartition {
     }
 }
 
-/// Answer to OffsetDelete: one error for the whole request, or one per topic in the order of the request.
+/// Response to OffsetDelete: one error for the whole request, or one per topic in request order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetDeleteAnswer {
     /// `NONE`, or why no offset was deleted.
@@ -258,7 +258,7 @@ pub struct DescribedMember {
     pub client_host: Arc<str>,
     /// The subscription; empty unless the group is stable.
     pub metadata: Bytes,
-    /// The assignment, or empty bytes. During a rebalance, this is the previous assignment.
+    /// The assignment; empty unless the group is stable.
     pub assignment: Bytes,
 }
 
@@ -278,8 +278,8 @@ pub struct ListedGroup {
 }
 
 impl Answer {
-    /// Returns an error answer of the same kind. Used if the log did not store the records that the answer
-    /// depends on.
+    /// Returns an error response of the same kind. Used if the records that the response depends on could not
+    /// be written to the log.
     #[must_use]
     pub fn failed(self, error: ErrorCode) -> Self {
         match self {

@@ -1,4 +1,4 @@
-//! Ties each request to the type of its answer.
+//! Maps each request type to its command and to the type of its response.
 
 use std::collections::BTreeMap;
 

@@ -11,15 +11,16 @@ use twox_hash::XxHash3_64;
 pub struct MetadataChange {
     before: Image,
     image: Arc<Image>,
-    /// Topics that were created or deleted, or that have other partitions or replicas.
+    /// Topics that were created or deleted, or whose partitions or replicas have changed.
     reshaped: Vec<Arc<str>>,
-    /// True if a regular expression may match other topics now.
+    /// True if a regular expression may now match a different set of topics.
     affects_regexes: bool,
     pub(crate) deleted: Vec<DeletedTopic>,
 }
 
 impl MetadataChange {
-    /// Compares two images. Returns `None` if only leaders, in-sync replicas or the like have changed.
+    /// Compares two images. Returns `None` if nothing that matters to groups has changed, for example only
+    /// leaders or ISRs.
     pub fn between(before: &Image, image: &Arc<Image>) -> Option<Self> {
         let TopicsDelta { created, changed, deleted } = TopicsDelta::between(before, image);
         let has_same_replicas = |old: &Topic, new: &Topic| {
@@ -46,21 +47,23 @@ impl MetadataChange {
 
     /// Returns one change with the effect of this one and a later one.
     pub(crate) fn followed_by(&self, later: &Self) -> Self {
-        // If the later change has undone this one, it only repeats what the first image says.
+        // If the two changes cancel out, the merged change deletes nothing, and otherwise repeats the later
+        // one.
         let undone = || Self { before: self.before.clone(), deleted: Vec::new(), ..later.clone() };
         Self::between(&self.before, &later.image).unwrap_or_else(undone)
     }
 }
 
-/// The newest metadata. A group compares the versions with those that it has seen, so no change is lost.
+/// The latest metadata, with version counters. Each group compares the counters with the values that it saw
+/// last, so it cannot miss a change.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterView {
     pub(crate) image: Arc<Image>,
-    /// Grows when the hash of a topic may have changed.
+    /// Incremented when the hash of a topic may have changed.
     pub(crate) topics_version: u64,
-    /// Grows when a regular expression may match other topics.
+    /// Incremented when a regular expression may match a different set of topics.
     pub(crate) names_version: u64,
-    /// Hashes of existing topics that groups have asked for.
+    /// Cached hashes of the existing topics that groups use.
     hashes: HashMap<Arc<str>, u64>,
 }
 
@@ -78,13 +81,14 @@ impl ClusterView {
         }
     }
 
-    /// Returns the value that a group has for `key`. The controller has checked its form.
+    /// Returns the value of the group config `key`, if the group sets it. The controller has validated the
+    /// value.
     pub(crate) fn group_value<T: FromStr>(&self, group: &Arc<str>, key: &str) -> Option<T> {
         self.image.configs.group_value(group, key)
     }
 
-    /// Returns Kafka's hash of the existing topics among `names`, which are sorted (KIP-1101). With the same
-    /// hash, a group moves between Kafka and Ottla without a new assignment.
+    /// Returns the metadata hash of the existing topics among `names`, which must be sorted (KIP-1101). The
+    /// hash is identical to Kafka's, so a group can move between Kafka and Ottla without a new assignment.
     pub(crate) fn hash<'a>(&mut self, names: impl IntoIterator<Item = &'a Arc<str>>) -> i64 {
         let topics: Vec<_> = names.into_iter().filter_map(|name| self.image.topic(name)).collect();
         debug_assert!(topics.is_sorted_by_key(|topic| &topic.name), "Kafka hashes topics in sorted order");
@@ -99,7 +103,8 @@ impl ClusterView {
 
 /// Returns the hash of a topic's id, name, partitions and racks. Numbers are little-endian.
 fn hash_of(topic: &Topic, image: &Image) -> u64 {
-    // Java's length of a string, and the string as UTF-16 with that length behind it.
+    // As in Java, the length of a string counts UTF-16 code units. A string is hashed as UTF-16, followed by
+    // that length.
     let length = |text: &str| (text.encode_utf16().count() as i32).to_le_bytes();
     let put_text = |bytes: &mut Vec<u8>, text: &str| {
         bytes.extend(text.encode_utf16().flat_map(u16::to_le_bytes).chain(length(text)));

@@ -1,7 +1,7 @@
-//! Commands to the coordinator. The router translates the versions of each API, so commands have none.
+//! Commands to the group coordinator. They are independent of API versions, which the router translates.
 //!
-//! Strings and bytes of a command stay in the group after the request. The caller must copy them out of the
-//! network buffer.
+//! The group keeps the strings and bytes of a command after the request has completed, so the caller must
+//! copy them out of the network buffer.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -23,8 +23,8 @@ use crate::{
     },
 };
 
-/// A request or event for the groups of one partition. [`Ask`](ottla_state_machine::Ask) makes it from a
-/// question.
+/// A request or event for the groups of one partition. [`Ask`](ottla_state_machine::Ask) builds it from a
+/// typed request.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// A request of the classic protocol.
@@ -41,21 +41,21 @@ pub enum Command {
     List(ListGroups),
     /// Deletes a group of any type.
     Delete(DeleteGroup),
-    /// The cluster's metadata has changed. Answered only if topics were deleted, when their offsets are gone
-    /// too.
+    /// The cluster's metadata has changed. There is a response only if topics were deleted, and it is sent
+    /// once their offsets are deleted too.
     Metadata(Arc<MetadataChange>),
-    /// The broker's configuration has changed. Not answered.
+    /// The broker's configuration has changed. Has no response.
     Reconfigure(Arc<GroupsConfig>),
-    /// A timer has expired. Made by [`Core::due`](ottla_state_machine::Core::due), and not answered.
+    /// A timer has expired. Created by [`Core::due`](ottla_state_machine::Core::due), and has no response.
     Due(Timer),
 }
 
 /// A request of the classic protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClassicCommand {
-    /// Answered when the join phase completes.
+    /// JoinGroup (11). Completes at the end of the join phase.
     Join(JoinGroup),
-    /// Answered when the leader's assignment is known.
+    /// SyncGroup (14). Completes when the leader's assignment is known.
     Sync(SyncGroup),
     /// Heartbeat (12).
     Heartbeat(Heartbeat),
@@ -76,23 +76,23 @@ pub enum OffsetsCommand {
     EndTransaction(EndTransaction),
     /// OffsetFetch (9).
     Fetch(OffsetFetch),
-    /// The question of a backup.
+    /// Reads all offsets of a group for a backup.
     Positions(Positions),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
-    /// Offsets from a mirror's source.
+    /// Stores offsets from a mirror's source cluster.
     Copy(CopyOffsets),
-    /// The ends of a mirror's copies.
+    /// Caps offsets at the log end offsets of mirrored partitions.
     Lower(LowerOffsets),
 }
 
-/// Work that the driver does without the shard's lock. The driver submits the resulting command. A group
-/// waits for that command.
+/// Work that the driver performs without holding the shard's lock. The driver must submit the result as a
+/// command, because a group is waiting for it.
 #[derive(Clone, Debug)]
 pub enum Work {
-    /// Work for a thread.
+    /// A computation to run on another thread.
     Compute(Computation),
-    /// Work for the share coordinators.
+    /// Requests to send to the share coordinators.
     State(StateWork),
 }
 
@@ -102,7 +102,7 @@ impl Work {
     }
 }
 
-/// A long computation: the assignment of a large group, or the topics of regular expressions.
+/// A long computation: assigning a large group, or resolving regular expressions to topics.
 #[derive(Clone)]
 pub struct Computation(Arc<dyn Fn() -> Command + Send + Sync>);
 
@@ -128,14 +128,15 @@ pub enum Timer {
     Modern(Arc<str>, ModernTimer),
     /// The next check for expired offsets of a group. This check also deletes an empty group without offsets.
     Expiry(Arc<str>),
-    /// The next attempt to write the tombstones that the log lacks for a group.
+    /// The next attempt to write the missing tombstones for the records of a group's previous type.
     Repair(Arc<str>),
 }
 
 /// Timers of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ClassicTimer {
-    /// The session of this member, or the time to join with this handed-out member id.
+    /// The session timeout of the member with this id, or the expiry of an id that was handed out but not
+    /// used yet.
     Session(Arc<str>),
     /// The join phase.
     Join,
@@ -143,12 +144,13 @@ pub enum ClassicTimer {
     Sync,
 }
 
-/// Describes the classic group of this id. The error is `GROUP_ID_NOT_FOUND`, also for other types.
+/// Describes the classic group with this id. Fails with `GROUP_ID_NOT_FOUND` if the group does not exist or
+/// has another type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeGroup(pub Arc<str>);
 
-/// Deletes the group of this id, if it has no members. The answer for a share group comes when the state of
-/// its partitions is deleted, too.
+/// Deletes the group with this id, if it has no members. For a share group, the response waits until the
+/// state of its share partitions is deleted too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteGroup(pub Arc<str>);
 
@@ -185,23 +187,23 @@ pub struct JoinGroup {
     pub client_host: Arc<str>,
     /// Longest time without a heartbeat. After that the member is removed.
     pub session_timeout_ms: i32,
-    /// Longest time until the member joins again in a rebalance. Version 0 has no such field and uses the
-    /// session timeout.
+    /// Time that a rebalance waits for the member to rejoin. Version 0 has no such field and uses the session
+    /// timeout.
     pub rebalance_timeout_ms: i32,
     /// `consumer`, `connect` or another type.
     pub protocol_type: Arc<str>,
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
-    /// KIP-394, version 4: a new member first gets its id, and joins with it.
+    /// True from version 4: a new member is first given its id, and must join again with it (KIP-394).
     pub requires_known_member_id: bool,
-    /// KIP-814, version 9: a static leader that comes back can be told to skip the assignment.
+    /// True from version 9: a static leader that rejoins can be told to skip the assignment (KIP-814).
     pub supports_skipping_assignment: bool,
 }
 
 impl JoinGroup {
-    /// True if responses and records can hold the member's strings. A client id can be too long, because the
-    /// new member id begins with the client id. Also, decoding has replaced each malformed byte by three
-    /// bytes.
+    /// True if the member's strings fit into responses and records. A string that fit into the request can
+    /// still be too long, because a new member id is the client id or instance id plus a suffix, and because
+    /// decoding replaces each byte of malformed UTF-8 by three bytes.
     pub(crate) fn is_encodable(&self) -> bool {
         let prefix = self.group_instance_id.as_ref().unwrap_or(&self.client_id);
         let new_id = if self.member_id.is_empty() { prefix.len() + MEMBER_ID_SUFFIX_BYTES } else { 0 };
@@ -221,9 +223,9 @@ const MAX_STRING_BYTES: usize = i16::MAX as usize;
 pub struct SyncGroup {
     /// The group; not empty.
     pub group_id: Arc<str>,
-    /// The generation from the JoinGroup answer.
+    /// The generation from the JoinGroup response.
     pub generation_id: i32,
-    /// The member that asks.
+    /// The member that sends the request.
     pub member_id: Arc<str>,
     /// The instance id of a static member.
     pub group_instance_id: Option<Arc<str>>,
@@ -266,7 +268,7 @@ pub struct LeavingMember {
     pub group_instance_id: Option<Arc<str>>,
 }
 
-/// `OffsetCommit` (8). The router has already answered for topics that do not exist.
+/// `OffsetCommit` (8). The router has already removed the topics that do not exist, and reports their errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommit {
     /// The group; may be empty for old clients that use no groups.
@@ -315,7 +317,7 @@ pub struct CommitPartition {
 pub struct OffsetFetch {
     /// The group; may be empty.
     pub group_id: Arc<str>,
-    /// The member that asks (KIP-848). `None` from tools and before version 9.
+    /// The member that sends the request (KIP-848). `None` from tools and before version 9.
     pub member_id: Option<Arc<str>>,
     /// The epoch of that member; -1 for none.
     pub member_epoch: i32,
@@ -325,23 +327,25 @@ pub struct OffsetFetch {
     pub require_stable: bool,
 }
 
-/// Asks for all offsets of the group with this id. A topic whose first offsets are in an open transaction has
-/// the offset -1, and may be named several times.
+/// Fetches all offsets of the group with this id. If a topic's only offsets are in an open transaction, it is
+/// listed with offset -1, once for each such partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Positions(pub Arc<str>);
 
-/// Stores the offsets that a group has in a mirror's source. An offset that this cluster's clients have
-/// committed stays, and its partition gets `GROUP_SUBSCRIBED_TO_TOPIC`.
+/// Stores the offsets that a group has committed in a mirror's source cluster. An offset that a client of
+/// this cluster has committed is not overwritten; its partition gets `GROUP_SUBSCRIBED_TO_TOPIC`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyOffsets {
     /// The offsets. The fields about members are ignored.
     pub commit: OffsetCommit,
-    /// Wall clock in milliseconds at which the topics became copies. Earlier commits are replaced.
+    /// Wall-clock time in milliseconds at which the topics became mirror topics. Local commits from before
+    /// that time are overwritten.
     pub since_ms: i64,
 }
 
-/// Moves the offsets of a group back to the ends of copied logs. Otherwise the group would skip new records.
-/// Also renews the copied offsets of these partitions, so that they do not expire.
+/// Lowers the offsets of a group that lie beyond the end of a mirrored partition, because the group would
+/// otherwise skip records that are produced later. Also renews the mirrored offsets of these partitions, so
+/// that they do not expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LowerOffsets {
     /// The group.
@@ -361,7 +365,8 @@ pub struct FetchTopic {
     pub partitions: Vec<i32>,
 }
 
-/// `OffsetDelete` (47). The router has already answered for topics that do not exist.
+/// `OffsetDelete` (47). The router has already removed the topics that do not exist, and reports their
+/// errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetDelete {
     /// The group; not empty.

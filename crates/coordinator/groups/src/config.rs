@@ -1,4 +1,4 @@
-//! The part of the broker's configuration that the rules need.
+//! The broker settings that the group coordinator uses.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use crate::types::consumer::Assignor;
 
 pub use ottla_config::Bounded;
 
-/// Limits and times of the group coordinator. Each field is named after its configuration key.
+/// Limits and timeouts of the group coordinator. Each field is named after its setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupsConfig {
     /// `group.min.session.timeout.ms`.
@@ -19,7 +19,7 @@ pub struct GroupsConfig {
     /// `group.max.size`: maximum members of a group. Further members are refused with
     /// `GROUP_MAX_SIZE_REACHED`.
     pub max_size: usize,
-    /// Longest wait for the first join of a new member. Fixed at five minutes in Kafka.
+    /// Time after which the first JoinGroup of a new member fails. Kafka fixes it at five minutes.
     pub new_member_join_timeout_ms: i32,
     /// `offset.metadata.max.bytes`. Despite the name, Kafka and Ottla count UTF-16 code units.
     pub offset_metadata_max_bytes: usize,
@@ -89,9 +89,9 @@ impl Default for ModernConfig {
 /// Settings of consumer groups (KIP-848).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerConfig {
-    /// Times and limits.
+    /// Timeouts and limits.
     pub modern: ModernConfig,
-    /// `assignors`. The first one serves groups whose members name none.
+    /// `assignors`. The first one is the default for groups whose members do not name one.
     pub assignors: Vec<Assignor>,
     /// `migration.policy`.
     pub migration_policy: MigrationPolicy,
@@ -122,7 +122,7 @@ pub struct MigrationPolicy {
 /// Settings of Streams groups (KIP-1071).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsConfig {
-    /// Times and limits.
+    /// Timeouts and limits.
     pub modern: ModernConfig,
     /// `initial.rebalance.delay.ms`: time that the first assignment waits for more members.
     pub initial_rebalance_delay_ms: i32,
@@ -134,7 +134,7 @@ pub struct StreamsConfig {
     pub task_offset_interval_ms: Bounded,
     /// `acceptable.recovery.lag`, in records.
     pub acceptable_recovery_lag: i64,
-    /// True if `topology.description.plugin.class` names Kafka's plug-in for memory (KIP-1331).
+    /// True if `topology.description.plugin.class` names Kafka's in-memory plugin (KIP-1331).
     pub keeps_descriptions: bool,
 }
 
@@ -155,12 +155,13 @@ impl Default for StreamsConfig {
 /// Settings for the members of share groups (KIP-932).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareConfig {
-    /// Times and limits.
+    /// Timeouts and limits.
     pub modern: ModernConfig,
     /// True if the operator has not set `assignment.interval.ms`. A member without partitions then does not
     /// wait for that interval.
     pub assigns_at_once: bool,
-    /// `initialize.retry.interval.ms`: longest time until a failed request to share coordinators is repeated.
+    /// `initialize.retry.interval.ms`: maximum backoff before a failed request to the share coordinators is
+    /// retried.
     pub initialize_retry_interval_ms: i32,
 }
 

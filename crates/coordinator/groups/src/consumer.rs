@@ -39,7 +39,8 @@ pub(crate) struct Subscriptions {
     resolved: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
     old_topics: Option<Bytes>,
     refresh: Refresh,
-    /// True after the log has refused records. The record of a classic group may have been too large.
+    /// True if a downgrade was rolled back because the log refused its records, perhaps because the classic
+    /// group's record was too large. The next removal of a member then does not attempt a downgrade.
     pub(crate) skips_downgrade: bool,
 }
 
@@ -170,7 +171,7 @@ impl Rules for Consumer {
         let resolved = group.own.resolved.clone();
         let topics = group.own.existing_topics(&image);
         let size = topics.values().map(|topic| topic.partitions.len() + group.len()).sum();
-        // Names of missing topics cost time too.
+        // Subscribed topics that do not exist must be looked up too, so they count toward the size.
         let size = group.profiles.values().map(|it| it.details.topics.len()).sum::<usize>().max(size);
         let assignor = group.own.assignor(turn.config);
         modern::Assignor {

@@ -1,4 +1,5 @@
-//! One group: its offsets, and its members of one type. Code for all types asks its questions here.
+//! One group: its offsets, and its members, which are all of one type. Code that handles all group types
+//! dispatches through this module.
 
 mod deletion;
 mod expiry;
@@ -25,7 +26,8 @@ pub(crate) struct Group {
     pub(crate) id: Arc<str>,
     pub(crate) members: Members,
     pub(crate) offsets: OffsetTable,
-    /// Members from before each change of type in the running decision. The journal takes them at its end.
+    /// The members from before each change of type in the current decision. They move to the undo journal
+    /// when the decision ends.
     pub(crate) replaced: Vec<Members>,
 }
 
@@ -35,9 +37,9 @@ impl Group {
         Self { id, members, offsets: OffsetTable::default(), replaced: Vec::new() }
     }
 
-    /// Prepares the group for a heartbeat of a modern group. A join gives the type to a new group, and to a
-    /// classic group without members. As in Kafka, only a new group becomes a share group. `is_new` is true
-    /// if the group did not exist before the heartbeat.
+    /// Prepares the group for a heartbeat of a modern group. A joining member sets the type of a new group,
+    /// and converts a classic group without members. As in Kafka, only a new group can become a share group.
+    /// `is_new` is true if the group did not exist before the heartbeat.
     pub(crate) fn open_modern(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -69,7 +71,8 @@ impl Group {
         Ok(())
     }
 
-    /// Changes the group's type. Logs a tombstone for every old key, then the records of the new members.
+    /// Changes the group's type. Writes a tombstone for every old key, followed by the records of the new
+    /// members.
     pub(crate) fn change_type(&mut self, turn: &mut Turn<'_, '_>, members: Members) {
         let mut former = mem::replace(&mut self.members, members);
         former.stop(turn);
@@ -120,7 +123,8 @@ impl Members {
         }
     }
 
-    /// True if the group may expire: it has no members, and expects none.
+    /// True if the group may expire: it has neither members nor pending member ids. Share groups never
+    /// expire.
     pub(crate) fn is_unused(&self) -> bool {
         match self {
             Self::Classic(group) => group.is_unused(),
@@ -233,7 +237,7 @@ impl Members {
         }
     }
 
-    /// Stops all timers, and fails the requests that wait.
+    /// Cancels all timers, and fails the pending requests.
     pub(crate) fn stop(&mut self, turn: &mut Turn<'_, '_>) {
         match self {
             Self::Classic(group) => group.stop(turn),

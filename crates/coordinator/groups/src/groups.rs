@@ -46,13 +46,14 @@ pub struct Groups {
     groups: HashMap<Arc<str>, Group>,
     shared: GroupsContext,
     open: OpenTransactions,
-    /// Tombstones that the log lacks, by group. Their keys belong to an earlier type of the group.
+    /// Tombstones that are missing from the log, by group. They are for the keys of a type that the group had
+    /// earlier.
     missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
     journal: Journal,
 }
 
 impl Groups {
-    /// Returns a coordinator without groups. [`Command::Metadata`] reports later images.
+    /// Returns a coordinator without groups. Later metadata images arrive as [`Command::Metadata`].
     pub fn new(config: Arc<GroupsConfig>, image: Arc<Image>) -> Self {
         let cluster = ClusterView::new(image);
         let timers = TimerQueue::default();
@@ -101,7 +102,8 @@ impl Groups {
         (decision, result.expect("the rule runs once"))
     }
 
-    /// Does the work of [`change`](Self::change), and is compiled only once. `rule` is true if it succeeds.
+    /// The non-generic body of [`change`](Self::change), which is compiled only once. `rule` returns true if
+    /// it succeeds.
     fn run_rule(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -174,7 +176,8 @@ impl Groups {
 
     fn on_due(&mut self, ctx: &mut Ctx<'_>, timer: &Timer) -> Decided {
         let (Timer::Classic(id, _) | Timer::Modern(id, _) | Timer::Expiry(id) | Timer::Repair(id)) = timer;
-        // Another timer that expired at the same time may have set this timer again.
+        // If the timer is set, the handler of another timer that expired at the same time has restarted it,
+        // so this expiry is stale.
         if self.shared.timers.get(timer).is_some() {
             return Decision::nothing();
         } else if matches!(timer, Timer::Repair(_)) {
@@ -302,7 +305,7 @@ impl Coordinator for Groups {
         previous.is_inseparable_from(next)
     }
 
-    /// A step of a member takes as long as the member has partitions.
+    /// Reconciling a member takes time in proportion to its number of partitions.
     fn is_long(&self, command: &Command) -> bool {
         let (group, member_id, instance_id) = match command {
             Command::Consumer(ConsumerCommand::Heartbeat(ConsumerHeartbeat { member, .. })) => {
@@ -342,14 +345,15 @@ impl Coordinator for Groups {
         true
     }
 
-    /// A transactional producer goes on from a stable offset. Its commits are accepted even if that offset
-    /// was old, so it would write duplicates.
+    /// A transactional producer resumes from the stable offset that it fetches. If a deposed coordinator
+    /// returned a stale offset, the producer's commits would still be accepted, and it would write
+    /// duplicates.
     fn needs_confirmation(command: &Command) -> bool {
         matches!(command, Command::Offsets(OffsetsCommand::Fetch(fetch)) if fetch.require_stable)
     }
 
     fn barrier(&mut self) -> Vec<Record> {
-        // A refusal of the barrier must not undo the decision before it.
+        // Clear the journal, so that a refusal of the barrier does not undo the previous decision.
         self.journal = Journal::default();
         vec![Record::barrier()]
     }
@@ -363,7 +367,7 @@ impl Coordinator for Groups {
         match (Record::decode(key, value)?, producer) {
             (Some(record), Some(producer)) => self.replay_transactional(producer, record),
             (Some(record), None) => self.replay(record),
-            // A record of a newer broker.
+            // Skip record types that only newer brokers know.
             (None, _) => {}
         }
         Ok(())
@@ -378,7 +382,7 @@ impl Coordinator for Groups {
         for id in self.missing_tombstones.keys() {
             turn.timers.set(Timer::Repair(id.clone()), turn.after(0));
         }
-        // Sorted, so that a simulation is repeatable.
+        // Sort the groups, so that simulations are deterministic.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
         groups.shared_sort_by(|a, b| a.id.cmp(&b.id));
         for group in groups {

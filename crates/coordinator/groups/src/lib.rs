@@ -1,18 +1,21 @@
-//! The rules of the group coordinator: members, assignments and committed offsets.
+//! The core of the group coordinator: membership, assignments and committed offsets.
 //!
-//! [`Groups`] holds the groups of one partition of `__consumer_offsets`. It is pure: commands go in, records
-//! and answers come out, time is an argument. A [`Shard`](ottla_state_machine::Shard) connects it with the
-//! partition's log, in the broker and in the simulation. [`Record`] has Kafka's format.
+//! [`Groups`] holds the groups of one partition of `__consumer_offsets`. It performs no I/O: it takes
+//! commands and the current time, and returns records and responses. A [`Shard`](ottla_state_machine::Shard)
+//! connects it to the partition's log, both in the broker and in the simulation. [`Record`] uses Kafka's
+//! format.
 //!
 //! A group has offsets, and members of one type:
 //!
-//! - **Classic** groups let one member assign the partitions. Most of their state is not in the log. As in
-//!   Kafka, a record is written only when a generation becomes stable (KIP-62, KIP-345).
+//! - In **classic** groups, one member assigns the partitions. Most of their state is not in the log: as in
+//!   Kafka, a rebalance writes a record only when the group becomes stable or empty (KIP-62, KIP-345).
 //! - [`consumer`] groups (KIP-848), [`streams`] groups (KIP-1071) and [`share`] groups (KIP-932) get their
-//!   assignments from the coordinator. [`modern`] has their common rules. The log has all of their state.
+//!   assignments from the coordinator, and all of their state is in the log. [`modern`] has the logic that
+//!   they share.
 //!
-//! Each module uses only earlier ones of this list: `types`; commands, answers and records; `turn`, which is
-//! one decision; the rules of each type; `group`, which has members of any type; `groups`, which dispatches.
+//! The modules are layered, and each uses only those before it in this list: `types`; commands, responses and
+//! records; `turn`, the context of one decision; the logic of each group type; `group`, a group of any type;
+//! `groups`, which dispatches commands.
 
 mod answer;
 mod asks;

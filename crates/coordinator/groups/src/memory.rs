@@ -1,4 +1,4 @@
-//! Estimates of memory in bytes, with the allocator's overhead and the free slots of maps.
+//! Estimates of memory usage in bytes, including allocator overhead and the unused slots of maps.
 //!
 //! `compat-tests/tests/process/test_client_state.py` compares the sums with the memory of a real process.
 
@@ -8,13 +8,13 @@ use crate::Protocol;
 
 /// A group without members and offsets, with its timer.
 pub(crate) const GROUP: usize = 1000;
-/// The first nodes of the maps of a group with members.
+/// The first B-tree nodes of the maps in a group that has members.
 pub(crate) const MEMBER_MAPS: usize = 1600;
 /// A member with its timers, without its names, subscription and assignment.
 pub(crate) const MEMBER: usize = 900;
-/// The first node of the map of a group's topics.
+/// The first B-tree node of the map of a group's topics.
 pub(crate) const TOPIC_MAP: usize = 400;
-/// The offsets of a topic, with the first node of their map.
+/// The map of one topic's offsets, including its first B-tree node.
 pub(crate) const TOPIC: usize = 800;
 /// A committed offset, without its metadata.
 pub(crate) const OFFSET: usize = 155;
@@ -23,12 +23,12 @@ pub(crate) const PENDING_OFFSET: usize = 450;
 /// An entry of a set or map, such as an assigned partition.
 pub(crate) const ENTRY: usize = 64;
 
-/// Returns the memory of a shared text. Empty texts share one allocation.
+/// Returns the size of an `Arc<str>`. Empty strings share one allocation.
 pub(crate) fn text(text: &str) -> usize {
     if text.is_empty() { 0 } else { 32 + text.len() }
 }
 
-/// Returns the memory of texts in a set, a list or a map.
+/// Returns the size of the strings in a set, a list or a map.
 pub(crate) fn texts<'a>(all: impl IntoIterator<Item = &'a Arc<str>>) -> usize {
     all.into_iter().map(|one| ENTRY + text(one)).sum()
 }

@@ -1,4 +1,5 @@
-//! Rules that all groups with assignments by the coordinator share. Kafka calls these groups modern.
+//! The logic shared by consumer, Streams and share groups, whose assignments the coordinator computes. Kafka
+//! calls these groups modern.
 //!
 //! ```text
 //!   members or topics change     an assignor runs          members give up partitions, then get free ones
@@ -6,9 +7,9 @@
 //!             (Assigning)             (Reconciling)              (Stable)
 //! ```
 //!
-//! A member is three records: its [`Profile`], its target and its [`Current`] assignment. The state of a
-//! group is the last value of each key, so a compacted log gives the same group. A decision applies its
-//! records at once, and undoes those that the log refuses (ADR 0030).
+//! Each member is stored as three records: its [`Profile`], its target assignment and its [`Current`]
+//! assignment. The state of a group is the last value of each key, so a compacted log yields the same group.
+//! A decision applies its records immediately, and undoes those that the log refuses (ADR 0030).
 
 mod commits;
 mod memory;
@@ -48,7 +49,7 @@ pub(crate) struct Keys {
     pub(crate) offload: &'static str,
 }
 
-/// The rules in which the types differ.
+/// The behavior that differs between consumer, Streams and share groups.
 pub(crate) trait Rules: GroupKind {
     /// The state that only this type has.
     type State: Clone + Debug + Default;
@@ -60,26 +61,26 @@ pub(crate) trait Rules: GroupKind {
     /// Estimates the bytes of a member's details.
     fn details_memory(details: &Self::Details) -> usize;
 
-    /// Estimates the bytes of the group's own state.
+    /// Estimates the bytes of the type-specific state.
     fn state_memory(state: &Self::State) -> usize;
 
     fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record;
 
     fn command(assigned: Assigned<Self>) -> Command;
 
-    /// Applies a record of this type. Returns the record with the key's former value.
+    /// Applies a type-specific record. Returns the record with the key's previous value.
     fn apply(state: &mut Self::State, own: Self::Own) -> Self::Own;
 
-    /// Returns the present records of this type, each with its tombstone.
+    /// Returns the current type-specific records, each with its tombstone.
     fn own_records(state: &Self::State) -> Vec<[Self::Own; 2]>;
 
-    /// Counts a member that comes, changes or goes.
+    /// Updates the counts in the type-specific state when a member joins, changes or leaves.
     fn recount(_: &mut Self::State, _former: Option<&Self::Details>, _new: Option<&Self::Details>) {}
 
     /// Forgets work in progress and cached results, after the log has refused records.
     fn forget(state: &mut Self::State);
 
-    /// Removes the state of members that are gone. Returns the hash of the group's topics.
+    /// Removes the state of members that have left. Returns the metadata hash of the group's topics.
     fn clean_up(group: &mut ModernGroup<Self>, turn: &mut Turn<'_, '_>, gone: &[Arc<str>]) -> i64;
 
     /// Returns the assignor with its inputs.
@@ -95,20 +96,22 @@ pub(crate) trait Rules: GroupKind {
         true
     }
 
-    /// True if another member must give up something before this member gets the partition.
+    /// True if another member must revoke something before this member can get the partition.
     fn must_wait(group: &ModernGroup<Self>, member_id: &str, item: &Self::Assignable) -> bool;
 
-    /// True if at most one member may have the partition. Other partitions are standby copies, or shared.
+    /// True if at most one member may own the partition. False for standby tasks and for the partitions of
+    /// share groups.
     fn is_exclusive(_: &Self::Assignable) -> bool {
         true
     }
 
-    /// Returns the other copies of the same task. A member turns one copy into another without a pause.
+    /// Returns the same Streams task in its other roles. A member switches a task's role without closing the
+    /// task in between.
     fn other_copies(_: &Self::Assignable) -> impl Iterator<Item = Self::Assignable> {
         std::iter::empty()
     }
 
-    /// Returns the partition whose owner commits the offsets of a partition.
+    /// Returns the partition or task that a member must own to commit offsets for this topic partition.
     fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Assignable>;
 
     /// False if the group cannot have assignments.
@@ -129,15 +132,16 @@ pub(crate) struct ModernGroup<K: Rules> {
     pub(crate) own: K::State,
     /// Instance id to member id (KIP-345).
     statics: HashMap<Arc<str>, Arc<str>>,
-    /// The members that have each partition, or must give it up.
+    /// The members that own each partition, including those that have yet to revoke it.
     holders: HashMap<K::Assignable, SmallVec<[Arc<str>; 1]>>,
-    /// The assignment that is being computed. The next one starts after its result has come.
+    /// Id of the running computation of a target assignment. The next one starts only after its result has
+    /// arrived.
     job: Option<u64>,
-    /// True if the result of `job` does not fit the group any more.
+    /// True if the result of `job` is stale and must be discarded.
     is_job_void: bool,
-    /// End of the time in which members get no further partitions.
+    /// Members get no further partitions until this time.
     paused_until: Option<Millis>,
-    /// The version of the topics that the group's hash was last compared with.
+    /// The cluster's `topics_version` when the group's metadata hash was last checked.
     pub(crate) topics_version: Option<u64>,
 }
 
@@ -224,7 +228,8 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Returns the ids of all members. After damage to the log, a member may lack some of its records.
+    /// Returns the ids of all members. All three maps are consulted, because a corrupt log may lack some of a
+    /// member's records.
     fn ids(&self) -> BTreeSet<&Arc<str>> {
         self.profiles.keys().chain(self.targets.keys()).chain(self.currents.keys()).collect_tree()
     }
@@ -290,7 +295,7 @@ impl<K: Rules> ModernGroup<K> {
         self.currents.get(member_id).cloned().unwrap_or_default()
     }
 
-    /// Returns the members other than `member_id` that have the partition, or must give it up.
+    /// Returns the members other than `member_id` that own the partition or have yet to revoke it.
     pub(crate) fn other_holders(
         &self,
         member_id: &str,
@@ -299,7 +304,7 @@ impl<K: Rules> ModernGroup<K> {
         self.holders.get(item).into_iter().flatten().filter(move |holder| ***holder != *member_id)
     }
 
-    /// True if the member has its target of the newest target assignment.
+    /// True if the member is fully reconciled with the latest target assignment.
     fn is_reconciled(&self, current: &Current<K>) -> bool {
         current.state == MemberState::Stable && current.epoch == self.target_epoch()
     }

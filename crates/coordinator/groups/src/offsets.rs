@@ -12,9 +12,9 @@ use crate::{
     turn::Turn,
 };
 
-/// Length in bytes above which a group id is long.
+/// Group ids up to this length in bytes are exempt from `MAX_ID_BYTES`.
 const LONG_ID: usize = 255;
-/// Maximum bytes of a long group id in all records of one commit. Beyond it, the commit is refused.
+/// Maximum total size in bytes of the group id across all records of one commit. A larger commit is refused.
 const MAX_ID_BYTES: usize = 1 << 20;
 
 /// Committed offsets by topic and partition, and the partitions with offsets in open transactions.
@@ -34,7 +34,7 @@ impl OffsetTable {
 
     pub(crate) fn set(&mut self, topic: &Arc<str>, partition: i32, mut value: CommittedOffset) {
         if value.metadata.is_empty() {
-            // The default needs no allocation.
+            // Use the shared empty string, which needs no allocation.
             value.metadata = Arc::default();
         }
         let partitions = self.topics.entry(topic.clone()).or_insert_with(|| {
@@ -60,8 +60,8 @@ impl OffsetTable {
         if self.topics.is_empty() { 0 } else { memory::TOPIC_MAP + self.bytes }
     }
 
-    /// Notes that an open transaction has an offset for this partition. If `open` is false, notes that the
-    /// transaction ended.
+    /// Records that an open transaction has an offset for this partition or, if `open` is false, that the
+    /// transaction has ended.
     pub(crate) fn mark_unstable(&mut self, topic: &Arc<str>, partition: i32, open: bool) {
         let key = (topic.clone(), partition);
         let count = self.unstable.entry(key.clone()).or_default();
@@ -147,7 +147,7 @@ impl OffsetTable {
         self.topics.iter().map(of_topic).collect()
     }
 
-    /// Returns the answer to [`Positions`](crate::Positions).
+    /// Returns the response to [`Positions`](crate::Positions).
     pub(crate) fn positions(&self) -> Vec<FetchedTopic> {
         let mut topics = self.fetch_all(false);
         for (name, partition) in self.unstable.keys().filter(|(name, _)| !self.has_topic(name)) {
@@ -196,16 +196,16 @@ fn offset_memory(metadata: &str) -> usize {
     memory::OFFSET + memory::text(metadata)
 }
 
-/// True if the ids can belong to the same topic. An id is zero if the request had only the name. An offset of
-/// a deleted topic with the same name does not count (KIP-516).
+/// True if the two ids can refer to the same topic, which excludes the offsets of a deleted topic with the
+/// same name (KIP-516). An id is zero if the request had only the name.
 fn is_of_topic(committed: TopicId, asked: TopicId) -> bool {
     committed.is_zero() || asked.is_zero() || committed == asked
 }
 
-/// Checks the size of a commit's records, because each one repeats the group id.
+/// Limits the total size of a commit's records, each of which repeats the group id.
 ///
 /// # Errors
-/// `UNKNOWN_SERVER_ERROR`. Kafka has this code for every commit that does not fit into one batch.
+/// `UNKNOWN_SERVER_ERROR`, which Kafka returns for every commit that does not fit into one batch.
 pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
     let length = commit.group_id.len();
     let records = commit.topics.iter().map(|topic| topic.partitions.len());

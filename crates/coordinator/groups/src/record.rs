@@ -84,7 +84,7 @@ pub struct CommittedOffset {
     pub leader_epoch: i32,
     /// The metadata from the commit.
     pub metadata: Arc<str>,
-    /// Wall clock of the commit, in milliseconds.
+    /// Wall-clock time of the commit, in milliseconds.
     pub commit_timestamp_ms: i64,
     /// Expiry time, if the client set one (OffsetCommit versions 2 to 4).
     pub expire_timestamp_ms: Option<i64>,
@@ -94,7 +94,7 @@ pub struct CommittedOffset {
     pub is_copied: bool,
 }
 
-/// The logged state of a group.
+/// The persisted state of a classic group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSnapshot {
     /// Empty for a group that never had a member.
@@ -105,13 +105,13 @@ pub struct GroupSnapshot {
     pub protocol: Option<Arc<str>>,
     /// The leader's member id; none for an empty group.
     pub leader: Option<Arc<str>>,
-    /// Wall clock of the last state change, in milliseconds.
+    /// Wall-clock time of the last state change, in milliseconds.
     pub state_since_ms: Option<i64>,
     /// The members.
     pub members: Vec<MemberSnapshot>,
 }
 
-/// The logged state of a member.
+/// The persisted state of a member of a classic group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberSnapshot {
     /// The member id.
@@ -122,7 +122,7 @@ pub struct MemberSnapshot {
     pub client_id: Arc<str>,
     /// The address that the member joined from.
     pub client_host: Arc<str>,
-    /// Longest time in milliseconds until the member joins again in a rebalance.
+    /// Time in milliseconds that a rebalance waits for the member to rejoin.
     pub rebalance_timeout_ms: i32,
     /// Longest time in milliseconds without a heartbeat.
     pub session_timeout_ms: i32,
@@ -133,8 +133,8 @@ pub struct MemberSnapshot {
 }
 
 impl Record {
-    /// Returns a record without effect, also in Kafka: the tombstone of an offset that cannot exist. All
-    /// barriers have the same key, so compaction removes them.
+    /// Returns a record that has no effect in either Ottla or Kafka: the tombstone of an offset that cannot
+    /// exist. All barriers have the same key, so compaction removes them.
     pub(crate) fn barrier() -> Self {
         Self::OffsetTombstone { group: Arc::default(), topic: BARRIER_TOPIC.into(), partition: -1 }
     }
@@ -155,8 +155,8 @@ impl Record {
         }
     }
 
-    /// Returns the group, if this is the last tombstone of a group. Further records follow after a change of
-    /// type.
+    /// Returns the group id, if this is the final tombstone of a group. On a change of type, the records of
+    /// the new type follow it.
     pub(crate) fn deleted_group(&self) -> Option<&Arc<str>> {
         match self {
             Self::GroupTombstone { group }
@@ -178,8 +178,8 @@ impl Record {
         }
     }
 
-    /// True if this record and the next must be in one batch. A change of a group's members is atomic. Only a
-    /// target assignment may be split, because it counts from its last record on.
+    /// True if this record and the next must be in the same batch, because a change of a group's members is
+    /// atomic. Only a target assignment may be split, because it takes effect only with its last record.
     pub(crate) fn is_inseparable_from(&self, next: &Self) -> bool {
         let is_target = |record: &Self| {
             matches!(

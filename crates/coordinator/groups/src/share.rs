@@ -1,7 +1,8 @@
 //! Members of share groups (KIP-932). [`modern`] has the rules for epochs and assignments.
 //!
-//! Many members may have one partition, so no member waits for another. A partition is assigned only after
-//! its share coordinator has created its state. [`StateWork`] asks for that.
+//! A partition may be assigned to many members, so no member waits for another to revoke it. However, a
+//! partition is assigned only after its share coordinator has initialized its state, which the group requests
+//! through [`StateWork`].
 
 mod assignor;
 mod heartbeat;
@@ -37,15 +38,16 @@ pub(crate) struct Sharing {
     /// Number of members that read each topic.
     topics: BTreeMap<Arc<str>, usize>,
     partitions: Option<Arc<StatePartitions>>,
-    /// The running requests to share coordinators. One job at a time keeps their order.
+    /// The requests to share coordinators that are in flight. Only one job runs at a time, which keeps them
+    /// in order.
     job: Option<Job>,
-    /// Requests of clients that wait for the job.
+    /// Admin requests that wait for the running job to finish.
     queue: VecDeque<Asked>,
     /// Number of jobs that have failed in a row.
     failures: u32,
-    /// Joins that wait for their partitions, by member id.
+    /// Joining heartbeats whose responses are delayed until their partitions are ready, by member id.
     joins: BTreeMap<Arc<str>, Token>,
-    /// Deleted topics that `partitions` still has.
+    /// Deleted topics that have yet to be removed from `partitions`.
     deleted: Vec<TopicId>,
 }
 
@@ -117,7 +119,7 @@ impl Rules for Share {
         }
     }
 
-    /// Keeps the job, because its requests may be on their way.
+    /// Keeps the job, because its requests may be in flight.
     fn forget(_: &mut Sharing) {}
 
     fn clean_up(group: &mut ShareGroup, turn: &mut Turn<'_, '_>, _: &[Arc<str>]) -> i64 {
@@ -153,7 +155,7 @@ impl Rules for Share {
 }
 
 impl ShareGroup {
-    /// Returns the state that clients see. Kafka has only these two for share groups.
+    /// Returns the state that clients see. Kafka reports only `Empty` and `Stable` for share groups.
     pub(crate) fn shown_state(&self) -> GroupState {
         if self.is_empty() { GroupState::Empty } else { GroupState::Stable }
     }

@@ -22,14 +22,14 @@ use crate::{
 
 pub(crate) type StreamsGroup = ModernGroup<Streams>;
 
-/// The application of a Streams group. Only the topology is logged.
+/// The state that only a Streams group has. Only the topology is written to the log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Application {
     topology: Option<Arc<Topology>>,
     /// The subtopology that reads each topic.
     readers: HashMap<Arc<str>, Arc<str>>,
     configured: Option<Arc<ConfiguredTopology>>,
-    /// The member that has asked all members to stop.
+    /// The member that requested a shutdown of the whole application.
     stopped_by: Option<Arc<str>>,
     /// Changes whenever the endpoints or their tasks change.
     endpoints_epoch: i32,
@@ -42,10 +42,11 @@ impl StreamsGroup {
         !self.is_empty() && self.own.readers.contains_key(topic)
     }
 
-    /// Prepares a loaded group.
+    /// Prepares a group that has just been loaded from the log.
     pub(crate) fn start_leading(&mut self, turn: &mut Turn<'_, '_>) {
         self.expel_inconsistent(turn);
-        // Members know an epoch from the last coordinator. If ours were equal, they would keep old endpoints.
+        // Members still hold an endpoints epoch from the previous coordinator, and would keep their stale
+        // endpoints if ours happened to be equal, so start from a random value.
         self.own.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
     }
 
@@ -62,7 +63,7 @@ impl StreamsGroup {
     }
 }
 
-/// Estimates the bytes of a topology.
+/// Estimates the memory usage of a topology in bytes.
 pub(crate) fn topology_memory(topology: &Topology) -> usize {
     let internal = |topic: &TopicInfo| {
         memory::texts(topic.configs.iter().flat_map(|(key, value)| [key, value]).chain([&topic.name]))
@@ -73,7 +74,7 @@ pub(crate) fn topology_memory(topology: &Topology) -> usize {
         let names = it.source_topics.iter().chain(&it.repartition_sink_topics).chain([id]);
         2 * size_of::<Subtopology>() + topics + memory::texts(names)
     };
-    // The configured topology repeats most of it.
+    // Doubled, because the configured topology duplicates most of the data.
     2 * (memory::MEMBER_MAPS + topology.subtopologies.iter().map(subtopology).sum::<usize>())
 }
 
@@ -158,10 +159,11 @@ impl Rules for Streams {
         modern::Assignor { size, assign }
     }
 
-    /// Members of one process share their state on disk, so a process has at most one copy of a task.
+    /// The members of one process share their state on disk, so a process may hold at most one copy of a
+    /// task, in any role.
     fn must_wait(group: &StreamsGroup, member_id: &str, task: &Task) -> bool {
         let process = |id: &str| group.profiles.get(id).map(|profile| &profile.details.process_id);
-        // A damaged log may lack the profile of a member, which can then be in any process.
+        // A corrupt log may lack the profile of a member. Such a member could be in any process.
         let may_share = |other: &Arc<str>| process(other).is_none_or(|it| Some(it) == process(member_id));
         let is_near = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
         (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())

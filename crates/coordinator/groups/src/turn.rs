@@ -1,4 +1,5 @@
-//! Inputs and results of one decision.
+//! The context in which the group coordinator handles one command, and the records, responses and undo steps
+//! that it collects meanwhile.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use ottla_types::{ErrorCode, Millis};
 
 use crate::{Answer, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, cluster::ClusterView};
 
-/// The parts that all groups of a partition use.
+/// The state that all groups of one `__consumer_offsets` partition share.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupsContext {
     pub(crate) config: Arc<GroupsConfig>,
@@ -26,14 +27,14 @@ impl GroupsContext {
     }
 }
 
-/// The way back from one change of a group.
+/// Reverts one change to a group if the log refuses its records.
 #[derive(Clone, Debug)]
 pub(crate) enum Undo {
-    /// Applies this record, which has the former value of a key.
+    /// Applies this record, which holds the previous value of a key.
     Apply(Record),
-    /// Restores the members from before a change of type, which the journal keeps.
+    /// Restores the members that the group had before its type changed, which the journal has saved.
     Restore,
-    /// Removes the group, which did not exist.
+    /// Removes the group, which did not exist before.
     Remove,
 }
 
@@ -47,8 +48,8 @@ pub(crate) struct Turn<'a, 'c> {
     pub(crate) ctx: &'a mut Ctx<'c>,
     pub(crate) records: Vec<Record>,
     pub(crate) answers: Vec<(Token, Answer)>,
-    /// Changes that took effect before the log has their records. The number is the index of the first
-    /// record.
+    /// How to undo the changes that were applied before the log accepted their records, each with the index
+    /// of its first record in `records`.
     pub(crate) undo: Vec<(usize, Undo)>,
 }
 
@@ -58,22 +59,23 @@ impl Turn<'_, '_> {
         Decision { records: self.records, answers: self.answers }
     }
 
-    /// Notes how to undo a change if the log refuses the next record.
+    /// Registers how to undo a change if the log refuses the next record.
     pub(crate) fn will_undo(&mut self, undo: Undo) {
         self.undo.push((self.records.len(), undo));
     }
 
-    /// Returns the wall clock for records, in milliseconds since the epoch.
+    /// Returns the wall clock time for timestamps in records, in milliseconds since the epoch.
     pub(crate) fn wall_ms(&self) -> i64 {
         self.ctx.wall.0
     }
 
-    /// Returns the wall clock for expiries, in milliseconds since the epoch.
+    /// Returns the earliest wall clock time that could be correct, which expiry uses, in milliseconds since
+    /// the epoch.
     pub(crate) fn earliest_ms(&self) -> i64 {
         self.ctx.earliest.0
     }
 
-    /// Returns the monotonic time in `ms` milliseconds. Negative values count as 0.
+    /// Returns the monotonic time `ms` milliseconds from now. Negative values count as 0.
     pub(crate) fn after(&self, ms: i64) -> Millis {
         self.ctx.now.plus(ms.max(0))
     }

@@ -1,4 +1,4 @@
-//! Plain data of each type of group. Commands, answers and records consist of this data.
+//! The plain data types of each group type, from which commands, responses and records are built.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ pub(crate) mod streams;
 /// The protocol of a group's members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GroupType {
-    /// JoinGroup and SyncGroup. Also groups that only have offsets.
+    /// Members use JoinGroup and SyncGroup. A group that only has offsets is also classic.
     Classic,
-    /// KIP-848.
+    /// The consumer rebalance protocol (KIP-848).
     Consumer,
-    /// KIP-1071.
+    /// The Streams rebalance protocol (KIP-1071).
     Streams,
-    /// KIP-932.
+    /// Share groups (KIP-932).
     Share,
 }
 
 impl GroupType {
-    /// Returns the error for a request that needs this type, and finds another.
+    /// Returns the error for a request that expects a group of this type but finds another type.
     pub(crate) fn mismatch(self, id: &str) -> ApiError {
         ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} is not a {} group.", self.name()))
     }
@@ -40,7 +40,7 @@ impl GroupType {
     }
 }
 
-/// State of a group, with Kafka's names.
+/// State of a classic group, with Kafka's names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum State {
     /// No members. The group may have offsets.

@@ -96,9 +96,9 @@ impl AllCoordinators {
         Self { groups, transactions, producer_ids, share_states, state_store }
     }
 
-    /// Follows the metadata. The replicas must have applied the same image before.
+    /// Applies a new metadata image. The replica manager must already have applied the same image.
     pub fn apply_image(&self, image: &Arc<Image>) {
-        // Share coordinators come first, because groups ask them about new partitions.
+        // Share coordinators come first, because groups send them requests for new partitions.
         self.state_store.apply_image(image);
         self.groups.apply_image(image);
         self.transactions.apply_image(image);

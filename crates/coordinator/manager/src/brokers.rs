@@ -21,7 +21,7 @@ const KEPT_BUFFERS: usize = 1 << 20;
 
 /// The brokers of the cluster, including this one. Tests replace them.
 pub trait Brokers: Send + Sync + 'static {
-    /// Sends WriteTxnMarkers to a broker of the image. Returns `None` if there is no answer.
+    /// Sends WriteTxnMarkers to a broker in the image. Returns `None` if there is no response.
     fn write_markers(
         &self,
         image: &Image,
@@ -29,7 +29,7 @@ pub trait Brokers: Send + Sync + 'static {
         request: WriteTxnMarkersRequest,
     ) -> BoxFuture<'static, Option<WriteTxnMarkersResponse>>;
 
-    /// Sends AddPartitionsToTxn to a broker of the image. Returns `None` if there is no answer.
+    /// Sends AddPartitionsToTxn to a broker in the image. Returns `None` if there is no response.
     fn add_partitions(
         &self,
         image: &Image,
@@ -37,7 +37,7 @@ pub trait Brokers: Send + Sync + 'static {
         request: AddPartitionsToTxnRequest,
     ) -> BoxFuture<'static, Option<AddPartitionsToTxnResponse>>;
 
-    /// Sends ShareGroupDescribe to a broker of the image. Returns `None` if there is no answer.
+    /// Sends ShareGroupDescribe to a broker in the image. Returns `None` if there is no response.
     fn describe_share_groups(
         &self,
         image: &Image,
@@ -48,12 +48,12 @@ pub trait Brokers: Send + Sync + 'static {
 
 /// Sends requests to the inter-broker listeners of brokers.
 pub struct ClusterBrokers {
-    /// This broker, whose markers need no connection.
+    /// This broker's id and marker writer, through which local markers bypass the network.
     own: Option<(NodeId, MarkerWriter)>,
     listener: Arc<str>,
     connections: Connections<NodeId>,
-    /// Connections for markers only. Answers of a connection come in order, and a marker waits until the
-    /// in-sync replicas have it. Other transactions must not wait for that.
+    /// Separate connections for markers. Responses on a connection arrive in order, and a marker's response
+    /// waits until the ISR has replicated it, which would delay the requests of other transactions.
     marker_connections: Connections<NodeId>,
 }
 
@@ -66,7 +66,8 @@ impl ClusterBrokers {
         Self { own: None, listener: listener.into(), connections, marker_connections }
     }
 
-    /// Writes the markers for this broker, `node_id`, without a connection.
+    /// Makes `writer` write the markers addressed to this broker, `node_id`, instead of sending them over a
+    /// connection.
     #[must_use]
     pub fn writing_here(self, node_id: NodeId, writer: MarkerWriter) -> Self {
         Self { own: Some((node_id, writer)), ..self }
@@ -90,7 +91,7 @@ impl ClusterBrokers {
             match peer?.ask::<R>(versions, |_| request).await {
                 Ok((_, response)) => Some(response),
                 Err(error) => {
-                    tracing::debug!("Broker {broker} did not answer a coordinator: {error}");
+                    tracing::debug!("A coordinator's request to broker {broker} failed: {error}");
                     None
                 }
             }

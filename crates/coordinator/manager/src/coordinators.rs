@@ -1,4 +1,8 @@
-//! All shards of one internal topic on this broker. Finds the shard of a group id or transactional id.
+//! Manages the shards of one internal topic on this broker.
+//!
+//! A shard is a partition of the topic that this broker leads, together with the coordinator that runs on it.
+//! This module loads and drops shards as leadership changes, and routes each request to the shard that owns
+//! its group id or transactional id.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +29,7 @@ use crate::{
     timer::{self, Alarm},
 };
 
-/// Time in ms until the timers of a shard with a stalled disk are looked at again.
+/// Time in milliseconds until the timers of a shard on a stalled disk are checked again.
 const STALLED_MS: i64 = 500;
 
 /// The coordinators of one kind on this broker.
@@ -35,7 +39,8 @@ pub struct Coordinators<C: Hosted = Groups> {
     initial_partitions: i32,
     pub(crate) world: Arc<World<C>>,
     shards: RwLock<Shards<C>>,
-    /// Held while an image or a change of the parts is applied, so that all shards see one order.
+    /// Held while an image or a change to the shared parts is applied, so that all shards see the changes in
+    /// the same order.
     applying: Mutex<()>,
     closed: AtomicBool,
     timers: OnceLock<Task>,
@@ -56,8 +61,8 @@ impl<C: Hosted> Shards<C> {
 }
 
 impl<C: Hosted> Coordinators<C> {
-    /// Starts without partitions; [`apply_image`](Self::apply_image) adds them. Before the topic exists, keys
-    /// belong to one of `initial_partitions`. `rng` returns random numbers for new ids.
+    /// Starts without partitions; [`apply_image`](Self::apply_image) adds them. Until the topic exists, keys
+    /// are hashed over `initial_partitions` partitions. `rng` returns random numbers for new ids.
     #[must_use]
     pub fn start(
         node_id: NodeId,
@@ -96,20 +101,21 @@ impl<C: Hosted> Coordinators<C> {
         coordinators
     }
 
-    /// Counts the state in `memory`, and limits it. Call this before the first image.
+    /// Accounts for the coordinators' state in `memory`, which limits its growth. Call this before the first
+    /// image.
     pub(crate) fn limit_to(&self, memory: Arc<StateMemory>) {
         self.world.memory.get_or_init(|| memory);
     }
 
-    /// Submits a question to the shard of its key: the group id or transactional id. Questions take effect in
-    /// the order of the calls.
+    /// Submits a request to the shard that owns `key`, the group id or transactional id. Requests take effect
+    /// in the order of the calls.
     #[must_use]
     pub fn submit<Q: Ask<C>>(&self, key: &str, question: Q) -> Pending<Q::Answer> {
         self.submit_for(None, key, question)
     }
 
-    /// Same as [`submit`](Self::submit). If there is no memory for the new keys of `client`, the outcome is
-    /// `COORDINATOR_LOAD_IN_PROGRESS`.
+    /// Like [`submit`](Self::submit), but fails with `COORDINATOR_LOAD_IN_PROGRESS` if the request of
+    /// `client` would create a group or id for which there is no memory.
     #[must_use]
     pub fn submit_for<Q: Ask<C>>(
         &self,
@@ -125,7 +131,7 @@ impl<C: Hosted> Coordinators<C> {
         shard.submit_for(client, question)
     }
 
-    /// Submits a question to the shard of a partition.
+    /// Submits a request to the shard of a partition.
     #[must_use]
     pub fn submit_to<Q: Ask<C>>(&self, partition: i32, question: Q) -> Pending<Q::Answer> {
         let shard = self.shards.read().led.get(&partition).cloned();
@@ -149,7 +155,7 @@ impl<C: Hosted> Coordinators<C> {
         self.unstalled().iter().filter(|shard| shard.with_shard(|shard| shard.state()) == state).count()
     }
 
-    /// Returns the shards, except those that a stalled disk keeps locked.
+    /// Returns the shards, except those whose lock is held while their disk is stalled.
     fn unstalled(&self) -> Vec<Arc<Driver<C>>> {
         let mut shards = self.shards.read().all();
         shards.retain(|shard| !shard.is_stuck(DiskState::Stalls));
@@ -168,13 +174,13 @@ impl<C: Hosted> Coordinators<C> {
         &self.world.counts
     }
 
-    /// Submits a question to the shards of all partitions.
+    /// Submits a request to all shards.
     pub(crate) fn submit_to_all<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<Pending<Q::Answer>> {
         self.submit_by_partition(question).into_iter().map(|(_, pending)| pending).collect()
     }
 
-    /// Submits a question to the shards of all partitions, and returns each outcome with its partition. A
-    /// shard with a stalled disk fails with `COORDINATOR_LOAD_IN_PROGRESS`.
+    /// Submits a request to all shards, and returns each outcome with its partition. A shard that is blocked
+    /// by a stalled disk fails with `COORDINATOR_LOAD_IN_PROGRESS`.
     #[must_use]
     pub fn submit_by_partition<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<(i32, Pending<Q::Answer>)> {
         let shards = self.shards.read().all();
@@ -185,7 +191,7 @@ impl<C: Hosted> Coordinators<C> {
         shards.iter().map(|shard| (shard.partition, submit(shard))).collect()
     }
 
-    /// Follows the cluster's metadata. Call this after the replicas have applied the same image.
+    /// Applies a new metadata image. The replica manager must already have applied the same image.
     ///
     /// Loads partitions of the topic that this broker now leads, and drops those that it no longer leads.
     pub fn apply_image(&self, image: &Arc<Image>) {
@@ -195,7 +201,8 @@ impl<C: Hosted> Coordinators<C> {
         self.update_shards(image, C::on_change(&before, image));
     }
 
-    /// Changes the shared parts. All shards get the command that `change` returns, also those that load.
+    /// Changes the shared parts, and passes the command that `change` returns to all shards, including those
+    /// that are still loading.
     pub(crate) fn change_parts(&self, change: impl FnOnce(&C::Parts) -> Option<C::Command>) {
         let _applying = self.applying.lock();
         if let Some(command) = change(&self.world.parts) {
@@ -203,7 +210,7 @@ impl<C: Hosted> Coordinators<C> {
         }
     }
 
-    /// Opens and drops shards as the image says. Then passes the command to all shards.
+    /// Opens and drops shards according to the image, and then passes the command to all shards.
     fn update_shards(&self, image: &Arc<Image>, command: Option<C::Command>) {
         self.drop_hung_shards();
         self.follow_leadership(image);
@@ -213,7 +220,8 @@ impl<C: Hosted> Coordinators<C> {
         }
     }
 
-    /// Drops the shards that a hung disk keeps locked. They are loaded again if this broker still leads them.
+    /// Drops the shards whose lock is held while their disk hangs. They are loaded again if this broker still
+    /// leads them.
     fn drop_hung_shards(&self) {
         let shards = self.shards.read().all();
         for shard in shards.into_iter().filter(|shard| shard.is_stuck(DiskState::Hangs)) {
@@ -229,7 +237,7 @@ impl<C: Hosted> Coordinators<C> {
             led.into_iter().map(|(id, epoch)| (id.partition, epoch)).collect();
         let mut shards = self.shards.write();
         shards.partitions = topic.map_or(self.initial_partitions, |topic| topic.partition_count());
-        // A topic that was deleted and created again has none of the loaded records.
+        // If the topic was deleted and recreated, the state that the shards have loaded is no longer valid.
         let id = topic.map(|topic| topic.id);
         let same = std::mem::replace(&mut shards.topic, id) == id;
         shards.led.retain(|index, shard| {
@@ -253,7 +261,7 @@ impl<C: Hosted> Coordinators<C> {
         new.into_iter().for_each(|shard| self.open(shard, image));
     }
 
-    /// Loads a shard: at once if its partition is empty, else in a task.
+    /// Loads a shard, immediately if its partition is empty and otherwise in a background task.
     fn open(&self, shard: Arc<Driver<C>>, image: &Arc<Image>) {
         if self.world.log.bounds(shard.partition).is_ok_and(|bounds| bounds.is_empty()) {
             shard.lead(C::new(&self.world.parts, image));
@@ -291,7 +299,7 @@ impl<C: Hosted> Coordinators<C> {
         shards.iter().filter_map(deadline).min()
     }
 
-    /// Runs the timers whose time has come, in every shard.
+    /// Runs the expired timers of all shards.
     pub(crate) fn on_deadline(&self) {
         let now = self.now();
         for shard in self.unstalled() {

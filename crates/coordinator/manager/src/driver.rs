@@ -1,4 +1,9 @@
-//! Runs one shard: its timers, the appends of its records, and the answers to waiting requests.
+//! Drives one shard: appends its records, runs its timers, and sends the responses to waiting requests.
+//!
+//! The coordinator's core does no I/O, so the driver locks the shard, lets the core decide, and appends the
+//! resulting records while it still holds the lock. If the append is not durable immediately, a background
+//! task waits for its replication and then commits it in the shard, which releases the responses and side
+//! effects that depend on it.
 
 mod append;
 mod memory;
@@ -24,17 +29,17 @@ use tokio::sync::oneshot;
 use self::memory::Counted;
 use crate::{Durable, Hosted, TopicLog, timer::Alarm};
 
-/// Pause after an error of the log, before the driver asks again whether the records are durable.
+/// Backoff after a log error, before the driver checks again whether the records are durable.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// An answer, or the error code if this broker cannot give one.
+/// A response, or the error code if this broker cannot provide one.
 pub type Outcome<A> = Result<A, ErrorCode>;
 
-/// The outcome of a submitted question.
+/// The outcome of a submitted request.
 pub enum Pending<A> {
-    /// The outcome is known.
+    /// The outcome is already known.
     Now(Outcome<A>),
-    /// The outcome follows.
+    /// The future resolves to the outcome.
     Later(BoxFuture<'static, Outcome<A>>),
 }
 
@@ -54,7 +59,7 @@ enum Submitted<A> {
     Waiting(oneshot::Receiver<Outcome<A>>),
 }
 
-/// Log, clock and other parts that all shards of a topic share.
+/// The log, clock and other dependencies that all shards of a topic share.
 pub(crate) struct World<C: Hosted> {
     pub(crate) parts: C::Parts,
     /// The newest image. If a record names a topic that is not in this image, the topic was deleted.
@@ -67,7 +72,8 @@ pub(crate) struct World<C: Hosted> {
     /// Times for loading a partition.
     pub(crate) load_times: RecentTimes,
     pub(crate) counts: C::Counts,
-    /// The memory for the state of all shards. Without it, the state is neither counted nor limited.
+    /// The memory pool for the state of all shards. If it is unset, the state is neither accounted for nor
+    /// limited.
     pub(crate) memory: OnceLock<Arc<StateMemory>>,
 }
 
@@ -115,13 +121,13 @@ impl<C: Hosted> Driver<C> {
         Self { partition, world, state: Mutex::new(state) }
     }
 
-    /// Locks the shard. The holder of the lock may wait for a disk.
+    /// Locks the shard. This can take long, because the lock is held during disk I/O.
     fn lock(&self) -> MutexGuard<'_, State<C>> {
         blocking::lock(&self.state)
     }
 
-    /// True if the shard is locked while its disk is in `state` or worse. Waits until one of the two is
-    /// known.
+    /// True if the shard's lock is unavailable while its disk is in `state` or worse. Blocks until either the
+    /// lock is free or the disk reaches that state.
     pub(crate) fn is_stuck(&self, state: DiskState) -> bool {
         self.lock_unless(state).is_none()
     }
@@ -130,7 +136,7 @@ impl<C: Hosted> Driver<C> {
         blocking::lock_unless(&self.state, || self.world.log.disk_state(self.partition) >= state)
     }
 
-    /// Gives access to the shard, for calls that decide nothing.
+    /// Gives access to the shard, for calls that do not produce a decision.
     pub(crate) fn with_shard<R>(&self, work: impl FnOnce(&mut Shard<C>) -> R) -> R {
         work(&mut self.lock().shard)
     }
@@ -140,7 +146,7 @@ impl<C: Hosted> Driver<C> {
         self.lock().deadline()
     }
 
-    /// Starts to lead with a loaded core. Does nothing if leadership was lost meanwhile.
+    /// Starts serving requests with a loaded core. Does nothing if leadership was lost during the load.
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
         if let Some((decision, kept)) = self.world.with_ctx(|ctx| state.shard.lead(ctx, core)) {
@@ -162,8 +168,8 @@ impl<C: Hosted> Driver<C> {
         }
     }
 
-    /// Decides on a question. Questions take effect in the order of the calls. New keys of a `client` need
-    /// free memory.
+    /// Submits a request. Requests take effect in the order of the calls. If `client` is given, the request
+    /// needs free memory to create a group or id.
     pub(crate) fn submit_for<Q: Ask<C>>(
         self: &Arc<Self>,
         client: Option<&Creator<'_>>,
@@ -180,12 +186,12 @@ impl<C: Hosted> Driver<C> {
         }
     }
 
-    /// Decides on a question of this broker, which needs no free memory.
+    /// Submits a request without checking for free memory, as for the broker's own requests.
     pub(crate) fn submit<Q: Ask<C>>(self: &Arc<Self>, question: Q) -> Pending<Q::Answer> {
         self.submit_for(None, question)
     }
 
-    /// Does the part of [`submit_for`](Self::submit_for) that is the same for all questions.
+    /// The part of [`submit_for`](Self::submit_for) that is not generic over the request type.
     #[inline(never)] // Other crates then call this crate's copy of the driver, and compile none of their own.
     fn submit_command(
         self: &Arc<Self>,
@@ -198,14 +204,15 @@ impl<C: Hosted> Driver<C> {
         }
         let token = state.new_token();
         let answer = self.decide(&mut state, token, command)?;
-        // Later answers wait for the followers, which a replaced coordinator no longer has.
+        // A deposed coordinator must not send a fatal error based on stale state. Only immediate responses
+        // need this check, because deferred ones wait for replication, which a deposed leader cannot achieve.
         if answer.as_ref().is_some_and(C::is_final_refusal) && self.world.log.may_be_outdated() {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         Ok(answer.map_or_else(|| Submitted::Waiting(state.wait_for(token)), Submitted::Answered))
     }
 
-    /// Decides on a client's command. Returns the answer if it is due at once.
+    /// Decides on a client's command. Returns the response if it can be sent immediately.
     fn decide(
         self: &Arc<Self>,
         state: &mut State<C>,
@@ -219,7 +226,8 @@ impl<C: Hosted> Driver<C> {
         })
     }
 
-    /// Appends a barrier if reads wait for one. Returns the answer to `own` if it is due.
+    /// Appends a barrier if reads are waiting for leadership to be confirmed. Returns the response to the
+    /// request `own` if it is due.
     fn confirm_leadership(self: &Arc<Self>, state: &mut State<C>, own: Option<Token>) -> Option<C::Answer> {
         let decision =
             state.shard.poll_barrier(|epoch| self.world.log.commits_alone(self.partition, epoch))?;
@@ -231,7 +239,7 @@ impl<C: Hosted> Driver<C> {
         self.notify_all(&mut self.lock(), vec![command]);
     }
 
-    /// Runs timers whose time has come, and fails requests that waited too long.
+    /// Runs expired timers, and fails requests that have waited too long.
     pub(crate) fn on_deadline(self: &Arc<Self>) {
         let state = &mut *self.lock();
         let now = self.world.clock.ticks();
@@ -256,8 +264,8 @@ impl<C: Hosted> Driver<C> {
         }
     }
 
-    /// Appends a decision's records and sends the answers that are due. Returns the answer to `own` if it is
-    /// among them.
+    /// Appends a decision's records and sends the responses that are due. The response to the request `own`
+    /// is returned instead of sent, if it is among them.
     fn carry_out(
         self: &Arc<Self>,
         state: &mut State<C>,
@@ -268,7 +276,7 @@ impl<C: Hosted> Driver<C> {
         if result.is_ok() {
             C::count(&self.world.counts, &decision.records, own.is_some());
         }
-        // Timers remove members also without records.
+        // A timer can remove members without writing records, which also changes the memory usage.
         if let Some(counted) = &mut state.counted
             && (!decision.records.is_empty() || own.is_none())
         {
@@ -282,8 +290,8 @@ impl<C: Hosted> Driver<C> {
         match durable {
             Some(Some(durable)) => {
                 if state.shard.is_stalled() {
-                    // Clients retry, so the queue would grow. The newest append is enough: it is durable only
-                    // after all earlier ones.
+                    // Clients retry during a stall, so the queue would keep growing. It is enough to wait for
+                    // the newest append, because it only becomes durable after all earlier ones.
                     state.appends.clear();
                 }
                 state.appends.push_back((position, durable));
@@ -300,7 +308,7 @@ impl<C: Hosted> Driver<C> {
         answer
     }
 
-    /// Starts the work whose records are durable.
+    /// Starts the side effects whose records are durable.
     fn start_work(self: &Arc<Self>, state: &mut State<C>) {
         while let Some(work) = state.shard.poll_work() {
             C::start_work(&self.world.parts, self, work);
@@ -312,18 +320,19 @@ impl<C: Hosted> Driver<C> {
         let mut slice = TimeSlice::begin();
         while let Some((position, durable)) = self.next_append() {
             if durable.await.is_err() {
-                // All waiting requests fail now. If leadership is lost, the next metadata closes the shard.
-                // Else the log may recover.
+                // Fail all waiting requests now. If leadership was lost, the next metadata image closes the
+                // shard. Otherwise the log may recover.
                 self.lock().send_answers(Millis(i64::MAX), None);
                 self.wait_until_settled().await;
             }
             self.commit(position);
-            // A long request takes the lock again and again. The short waits for it add up.
+            // A long request takes the lock over and over. Each wait for it is short, but the waits add up,
+            // so yield to other tasks from time to time.
             slice.yield_if_over().await;
         }
     }
 
-    /// Commits up to `position`, and the following appends that are durable, too.
+    /// Commits up to `position`, and also any following appends that are already durable.
     fn commit(self: &Arc<Self>, mut position: u64) {
         let state = &mut *self.lock();
         while let Some((next, durable)) = state.appends.front_mut() {
@@ -388,7 +397,7 @@ impl<C: Hosted> State<C> {
         receiver
     }
 
-    /// Sends all answers that are due, and returns the one to `own`.
+    /// Sends all responses that are due, except the one to the request `own`, which is returned.
     fn send_answers(&mut self, now: Millis, own: Option<Token>) -> Option<C::Answer> {
         let mut to_own = None;
         while let Some((token, answer)) = self.shard.poll_answer(now) {

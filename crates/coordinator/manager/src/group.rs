@@ -21,7 +21,7 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 pub use self::first_commits::{FirstCommits, WaitingCommits};
 use crate::{Brokers, Coordinators, Hosted, StateStore, driver::Driver};
 
-/// Maximum number of threads for a [`Computation`], as in Kafka by default. Further ones wait.
+/// Maximum number of [`Computation`]s that run at once, which equals Kafka's default. Further ones wait.
 const COMPUTATIONS: usize = 2;
 
 /// The parts that all group coordinators of this broker share.
@@ -31,13 +31,13 @@ pub struct GroupParts {
     /// One permit for each [`Computation`] that may run.
     pub(crate) computations: Semaphore,
     state_store: Arc<StateStore>,
-    /// For questions about share groups that other brokers coordinate.
+    /// Used to query share groups that other brokers coordinate.
     brokers: Arc<dyn Brokers>,
     first_commits: FirstCommits,
 }
 
 impl GroupParts {
-    /// Returns the parts with the first configuration. [`Coordinators::reconfigure`] replaces it.
+    /// Returns the parts with the initial configuration, which [`Coordinators::reconfigure`] can replace.
     #[must_use]
     pub fn new(config: GroupsConfig, state_store: Arc<StateStore>, brokers: Arc<dyn Brokers>) -> Self {
         let config = Mutex::new(Arc::new(config));
@@ -84,15 +84,17 @@ impl Hosted for Groups {
     }
 }
 
-/// Runs work beside the workers and without the shard's lock. Then passes the result to the shard.
+/// Runs a computation on a blocking thread without holding the shard's lock, and then passes the result to
+/// the shard.
 async fn compute(shard: Arc<Driver<Groups>>, work: Computation) {
     let permit = shard.world.parts.computations.acquire().await;
     let result = spawn_blocking(move || work.run()).await;
-    // The shard may wait for a hung disk. The work of other shards must not wait for that.
+    // Release the permit first, because the shard may be blocked by a hung disk, which must not delay the
+    // computations of other shards.
     drop(permit);
-    // Fails if the runtime stops.
+    // The join fails if the runtime is shutting down.
     if let Ok(command) = result {
-        // A large assignment has many records.
+        // This can take long, because a large assignment has many records.
         block_in_place(|| shard.notify(command));
     }
 }
@@ -104,7 +106,7 @@ pub struct GroupCounts {
     pub commits: Counter,
     /// Offsets that clients have deleted.
     pub deletions: Counter,
-    /// Rebalances of classic groups after which each member had its assignment.
+    /// Completed rebalances of classic groups.
     pub rebalances: Counter,
     /// New epochs of consumer groups.
     pub consumer_rebalances: Counter,
@@ -124,7 +126,8 @@ pub struct Listing {
 }
 
 impl Coordinators<Groups> {
-    /// Replaces the configuration of all shards, also of those that load later. An equal one has no effect.
+    /// Replaces the configuration of all shards, including those that load later. Does nothing if the
+    /// configuration is unchanged.
     pub fn reconfigure(&self, config: GroupsConfig) {
         self.change_parts(|parts| {
             let mut current = parts.config.lock();
@@ -136,8 +139,8 @@ impl Coordinators<Groups> {
         });
     }
 
-    /// Lists the groups of all shards, sorted by id. The shards decide before this function returns, so later
-    /// requests of the client have no effect on the list.
+    /// Lists the groups of all shards, sorted by id. The shards are queried before this function returns, so
+    /// the client's later requests cannot affect the list.
     pub fn list(&self, filter: ListGroups) -> impl Future<Output = Listing> + use<> {
         let shards = self.submit_to_all(&filter);
         async move {

@@ -1,4 +1,4 @@
-//! The interface of a coordinator to this crate. Groups, transactions and share states implement it.
+//! The trait that the group, transaction and share coordinators implement so that this crate can run them.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ pub trait Hosted:
     /// The name of the topic.
     const TOPIC: &'static str;
 
-    /// The kind as which the state counts in the node's memory.
+    /// The category under which the node accounts for the memory of this coordinator's state.
     const KIND: StateKind;
 
-    /// The settings and parts that the coordinators of all partitions share.
+    /// The settings and dependencies that the coordinators of all partitions share.
     type Parts: Send + Sync + 'static;
 
     /// Counters of accepted records, for metrics.
@@ -31,11 +31,11 @@ pub trait Hosted:
     /// Returns the coordinator of an empty partition.
     fn new(parts: &Self::Parts, image: &Arc<Image>) -> Self;
 
-    /// Notes the offset of the record that is loaded next. Only a coordinator that prunes its log needs it.
+    /// Reports the offset of the record that is loaded next. Only a coordinator that prunes its log needs it.
     fn before_load(&mut self, _offset: Offset) {}
 
-    /// True if the answer is a refusal that a client does not retry. A coordinator that may have a successor
-    /// withholds it, because the client may have gone on there.
+    /// True if the response is an error that a client does not retry. A coordinator that may have been
+    /// deposed withholds such an error, because the client may already have continued at the new coordinator.
     fn is_final_refusal(_answer: &Self::Answer) -> bool {
         false
     }
@@ -43,7 +43,7 @@ pub trait Hosted:
     /// Returns the command for every coordinator after the metadata changed from `before` to `image`.
     fn on_change(before: &Image, image: &Arc<Image>) -> Option<Self::Command>;
 
-    /// Starts work, such as sending markers. The records that caused the work are durable. Results must come
-    /// from another task, because this call holds the shard's lock.
+    /// Starts a side effect, such as sending markers, whose records are now durable. Results must be
+    /// delivered from another task, because the shard's lock is held during this call.
     fn start_work(parts: &Self::Parts, shard: &Arc<Driver<Self>>, work: Self::Work);
 }

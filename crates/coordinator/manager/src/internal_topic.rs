@@ -11,15 +11,15 @@ pub struct InternalTopic {
     pub partitions: i32,
     /// Number of replicas.
     pub replication_factor: i16,
-    /// The key that sets the number of replicas.
+    /// The name of the broker setting that determines the replication factor.
     pub replication_key: &'static str,
-    /// The configuration, which is Kafka's.
+    /// The topic configuration, which is the same as in Kafka.
     pub configs: Vec<(&'static str, String)>,
 }
 
 impl InternalTopic {
-    /// Returns `__consumer_offsets`, from the keys `offsets.topic.*`. The broker's `compression.type` does
-    /// not apply to this topic.
+    /// Returns `__consumer_offsets`, given the settings `offsets.topic.*`. The broker's `compression.type`
+    /// does not apply to this topic.
     #[must_use]
     pub fn offsets(partitions: i32, replication_factor: i16, segment_bytes: i32) -> Self {
         let configs = vec![
@@ -31,7 +31,7 @@ impl InternalTopic {
         Self { name: OFFSETS_TOPIC, partitions, replication_factor, replication_key, configs }
     }
 
-    /// Returns `__transaction_state`, from the keys `transaction.state.log.*`.
+    /// Returns `__transaction_state`, given the settings `transaction.state.log.*`.
     #[must_use]
     pub fn transactions(partitions: i32, replication_factor: i16, segment_bytes: i32, min_isr: i32) -> Self {
         let configs = vec![
@@ -45,8 +45,8 @@ impl InternalTopic {
         Self { name: TRANSACTIONS_TOPIC, partitions, replication_factor, replication_key, configs }
     }
 
-    /// Returns `__share_group_state`, from the keys `share.coordinator.state.topic.*`. Only its coordinators
-    /// delete records.
+    /// Returns `__share_group_state`, given the settings `share.coordinator.state.topic.*`. Retention is
+    /// disabled, because the share coordinators prune the log themselves.
     #[must_use]
     pub fn share_states(partitions: i32, replication_factor: i16, segment_bytes: i32, min_isr: i32) -> Self {
         let configs = vec![

@@ -1,11 +1,11 @@
 //! Runs coordinators on internal topics: group coordinators on `__consumer_offsets`, transaction
 //! coordinators on `__transaction_state`, and share coordinators on `__share_group_state`.
 //!
-//! This broker has one [`Shard`](ottla_state_machine::Shard) per partition of these topics that it leads. The
-//! shard is loaded when the broker becomes the partition's leader, and dropped when another broker does. The
-//! thread that handles a request locks the shard, decides, and appends the records. The client gets its
-//! answer when the records are durable. An answer without records waits for all earlier records, so clients
-//! never see state that may be lost.
+//! This broker has one [`Shard`](ottla_state_machine::Shard) for each partition of these topics that it
+//! leads. The shard is loaded when the broker becomes the partition's leader, and dropped when another broker
+//! does. The thread that handles a request locks the shard, lets the coordinator decide, and appends the
+//! resulting records. The client gets its response once the records are durable. A request that writes no
+//! records still waits for all earlier records, so that clients never see state that may be lost.
 //!
 //! One task per topic runs the timers of all its shards. Long computations of groups run on other threads,
 //! without the shard's lock.
@@ -18,8 +18,8 @@
 //!
 //! Group coordinators and the leaders of partitions reach the share coordinators through a [`StateStore`].
 //!
-//! Other crates have the rules (`groups`, `transactions`, `share-state`), the order of decisions and answers
-//! (`state-machine`), the wire versions (`router`) and the logs (`replica-manager`).
+//! The coordinators' logic (`groups`, `transactions`, `share-state`), the ordering of decisions and responses
+//! (`state-machine`), the API versions (`router`) and the logs (`replica-manager`) are in other crates.
 
 mod all;
 mod brokers;

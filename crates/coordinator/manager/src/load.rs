@@ -14,9 +14,9 @@ const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 
 /// Loads a shard, and retries until it succeeds or leadership is lost.
 ///
-/// The cause of a failure may go away without new metadata, for example if file descriptors were used up.
-/// Meanwhile no other broker can serve this partition. `image` is the metadata that made this broker the
-/// leader.
+/// Retrying is necessary because the cause of a failure, such as a lack of file descriptors, may go away
+/// without any metadata change, and no other broker can serve the partition in the meantime. `image` is the
+/// metadata that made this broker the leader.
 pub(crate) async fn load_with_retries<C: Hosted>(driver: Arc<Driver<C>>, image: Arc<Image>) {
     let mut backoff = BACKOFF;
     let started = driver.world.clock.monotonic();
@@ -56,7 +56,7 @@ async fn load_when_settled<C: Hosted>(driver: &Arc<Driver<C>>, mut core: C) -> R
 
 /// Applies all records of a partition to `core`, and returns their number. Blocks.
 ///
-/// Stops early when `is_closed` returns true: leadership was lost.
+/// Stops early if `is_closed` returns true, which means that leadership was lost.
 pub(crate) fn load<C: Hosted>(
     log: &dyn TopicLog,
     partition: i32,

@@ -17,7 +17,7 @@ pub type BatchIterator = Box<dyn Iterator<Item = Result<Batch, ErrorCode>> + Sen
 
 /// The partitions of an internal topic on this broker. Tests use a log in memory.
 pub trait TopicLog: Send + Sync + 'static {
-    /// Appends one batch to a partition that this broker leads since `epoch`.
+    /// Appends one batch to a partition that this broker leads in `epoch`.
     ///
     /// Returns when the batch is written. The result completes when the batch is durable; `None` means that
     /// the batch is durable now.
@@ -32,18 +32,19 @@ pub trait TopicLog: Send + Sync + 'static {
         batch: Bytes,
     ) -> Result<Option<Durable>, ErrorCode>;
 
-    /// Returns a future that completes when all in-sync replicas have every record of a partition. This
-    /// broker leads the partition since `epoch`.
+    /// Returns a future that completes when all in-sync replicas have every record of a partition that this
+    /// broker leads in `epoch`.
     ///
-    /// A new leader may hold records that its predecessor could not replicate. Until they are replicated,
-    /// they may be lost, so no answer may depend on them. `None` means that there is nothing to wait for.
+    /// A new leader may hold records that its predecessor could not replicate. Such records may still be lost
+    /// until they are replicated, so no response may depend on them. `None` means that there is nothing to
+    /// wait for.
     ///
     /// # Errors
     /// If this broker does not lead the partition in that epoch.
     fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode>;
 
-    /// True if other brokers may lead this broker's partitions without its knowledge, because its session
-    /// has ended.
+    /// True if this broker's session with the controller has ended, so that other brokers may have taken over
+    /// its partitions without its knowledge.
     fn may_be_outdated(&self) -> bool {
         false
     }
@@ -61,7 +62,7 @@ pub trait TopicLog: Send + Sync + 'static {
         Codec::None
     }
 
-    /// Returns log start and log end of a partition.
+    /// Returns the log start offset and the log end offset of a partition.
     ///
     /// # Errors
     /// If this broker has no replica of the partition.
@@ -73,8 +74,8 @@ pub trait TopicLog: Send + Sync + 'static {
     /// If this broker has no replica of the partition. After an item that is an error, no more items follow.
     fn batches(&self, partition: i32, from: Offset) -> Result<BatchIterator, ErrorCode>;
 
-    /// Moves the log start of a partition that this broker leads to `offset`. Followers do the same later.
-    /// Blocks.
+    /// Advances the log start offset of a partition that this broker leads to `offset`. Followers do the same
+    /// later. Blocks.
     ///
     /// # Errors
     /// If this broker does not lead the partition, or its disk fails.

@@ -1,7 +1,7 @@
 //! Writes transaction markers to the partitions that this broker leads (KIP-98).
 //!
-//! A marker is a control batch. On `__consumer_offsets`, the group coordinator writes the marker, and the
-//! offsets of the transaction count from then on.
+//! A marker is a control batch. On `__consumer_offsets` it is written by the group coordinator, because that
+//! is the point at which the transaction's offset commits take effect.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{Coordinators, Pending};
 
-/// Longest wait until the in-sync replicas have the markers. Partitions without them then get
-/// `REQUEST_TIMED_OUT`, and the transaction coordinator sends their markers again. The wait is limited,
-/// because the coordinator sends no other markers to this broker before the response.
+/// Maximum time to wait for the ISR to replicate the markers. Partitions that are still waiting then get
+/// `REQUEST_TIMED_OUT`, and the transaction coordinator resends their markers. The wait is limited because
+/// the coordinator sends no other markers to this broker until it has the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Writes the markers of any broker's transaction coordinator.
@@ -32,9 +32,9 @@ pub struct MarkerWriter {
     groups: Arc<Coordinators>,
 }
 
-/// The marker of one partition.
+/// The pending result of writing the marker to one partition.
 enum Written {
-    /// The replica has the marker, or has refused it.
+    /// The marker was appended directly to the local replica, or was refused.
     Here(Result<Ticket, ErrorCode>),
     /// The group coordinator writes the marker.
     ByGroups(Pending<ErrorCode>),
@@ -132,7 +132,7 @@ impl Written {
     }
 }
 
-/// Returns the result of a marker. `errors` has the order of its partitions.
+/// Builds the response entry for a marker. `errors` is in the order of the marker's partitions.
 fn result(marker: WritableTxnMarker, errors: Vec<ErrorCode>) -> WritableTxnMarkerResult {
     let mut errors = errors.into_iter();
     let topics = marker.topics.into_iter().map(|topic| {
@@ -145,8 +145,8 @@ fn result(marker: WritableTxnMarker, errors: Vec<ErrorCode>) -> WritableTxnMarke
     WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics.collect())
 }
 
-/// Translates errors of the group coordinator, which transaction coordinators do not expect. After
-/// NOT_LEADER_OR_FOLLOWER, transaction coordinators look for the new leader.
+/// Translates the group coordinator's errors, which transaction coordinators do not expect, to
+/// `NOT_LEADER_OR_FOLLOWER`, which makes them look for the new leader.
 fn error_of_groups(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::COORDINATOR_NOT_AVAILABLE

@@ -34,7 +34,7 @@ struct Inbox {
     news: Notify,
 }
 
-/// The answer of a broker to the markers that it got.
+/// A broker, the markers that were sent to it, and its response, if any.
 type Answered = (NodeId, Vec<Unwritten<Shard>>, Option<WriteTxnMarkersResponse>);
 
 impl MarkerSender {
@@ -84,8 +84,8 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
     }
 }
 
-/// Sends markers to the leaders in the newest metadata, except those of shards that this broker no longer
-/// has.
+/// Routes markers to the partition leaders in the latest metadata. Markers of shards that this broker no
+/// longer leads are dropped.
 fn send(queue: &mut MarkerQueue<Shard>, now: Millis, mut markers: Vec<Unwritten<Shard>>) -> Next<Shard> {
     markers.retain(|one| !one.shard.with_shard(|shard| shard.is_closed()));
     let image = markers.first().map(|one| one.shard.world.image.get());

@@ -1,4 +1,4 @@
-//! The log of an internal topic, in the replicas of this broker.
+//! Implements [`TopicLog`] on top of this broker's replicas.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::{BatchIterator, Durable, TopicLog};
 
-/// Appends with acks=all, and reads whole logs.
+/// The log of an internal topic. Appends use `acks=all`.
 pub struct ReplicasLog {
     replicas: Arc<ReplicaManager>,
     topic: &'static str,
@@ -70,7 +70,7 @@ impl TopicLog for ReplicasLog {
     }
 
     fn disk_state(&self, partition: i32) -> DiskState {
-        // A shard whose replica is removed can still be locked by an append to a hung disk.
+        // A shard whose replica has been removed can still be locked by an append to a hung disk.
         self.replica(partition).map_or(DiskState::Hangs, |replica| replica.disk_state())
     }
 
@@ -99,7 +99,7 @@ impl TopicLog for ReplicasLog {
     }
 }
 
-/// Returns a future that completes with the ticket; `None` if the ticket is ready.
+/// Returns a future for a pending acknowledgement, or `None` if the append has already been acknowledged.
 fn durable(ticket: Ticket) -> Option<Durable> {
     if ticket.ready() == Some(ErrorCode::NONE) {
         return None;

@@ -16,7 +16,7 @@ use crate::{Coordinators, Hosted, Pending, driver::Driver};
 /// The parts that all share coordinators of this broker share.
 pub struct StateParts {
     config: StateConfig,
-    /// One log is pruned at a time, so that the syncs take only one thread.
+    /// Only one log is pruned at a time, so that the fsyncs occupy at most one thread.
     pruning: Semaphore,
 }
 
@@ -33,7 +33,7 @@ impl StateParts {
 pub struct StateCounts {
     /// Writes of state, one for each share partition of a request.
     pub writes: Counter,
-    /// Times until such writes are answered.
+    /// The latencies of these writes.
     pub write_times: RecentTimes,
 }
 
@@ -62,7 +62,7 @@ impl Hosted for ShareStates {
     }
 }
 
-/// Deletes the log of a shard before an offset. After a failure, the next pruning deletes these records.
+/// Deletes the records of a shard's log before an offset. If that fails, the next pruning deletes them.
 async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
     let world = shard.world.clone();
     let _permit = world.parts.pruning.acquire().await;
@@ -78,16 +78,16 @@ async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
             tracing::warn!(
                 partition,
                 error,
-                "{SHARE_STATE_TOPIC} could not be pruned; a later write retries"
+                "{SHARE_STATE_TOPIC} could not be pruned; pruning will be retried after a later write"
             );
         }
     };
-    // Fails if the runtime stops.
+    // Fails if the runtime is shutting down.
     let _ = spawn_blocking(delete).await;
 }
 
 impl Coordinators<ShareStates> {
-    /// Submits a question to the shard of its share partition, and counts writes.
+    /// Submits a request to the shard of its share partition, and updates the metrics for writes.
     #[must_use]
     pub fn ask<Q: Question>(&self, question: Q) -> Pending<Result<Q::Value, ApiError>> {
         let key = question.key().to_string();

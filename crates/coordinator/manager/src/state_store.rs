@@ -1,4 +1,5 @@
-//! The client of the share coordinators: finds the coordinator of a share partition, and retries.
+//! The client of the share coordinators. It finds the coordinator of a share partition, sends it a request,
+//! and retries after transient errors.
 
 pub(crate) mod outbox;
 mod wire;
@@ -32,9 +33,9 @@ use tokio::{
 use crate::Coordinators;
 use outbox::{Outboxes, Remote};
 
-/// Time after which a question is no longer repeated. The caller then gets `COORDINATOR_NOT_AVAILABLE`.
+/// Time after which a request is no longer retried and fails with `COORDINATOR_NOT_AVAILABLE`.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Pause before a question is repeated. New metadata ends a pause.
+/// Backoff before a request is retried. A new metadata image ends the wait early.
 const BACKOFF: Backoff = Backoff::from_millis(2, 200);
 /// Pause between two attempts to create the topic.
 const CREATE_PAUSE: Duration = Duration::from_millis(200);
@@ -43,9 +44,9 @@ type CreateTopic = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Reads and writes the state of share partitions, on whichever broker their coordinator is.
 ///
-/// A question is sent when its future is first polled. It is repeated while the coordinator loads, moves or
-/// cannot be reached. After about 5 s, the error is `COORDINATOR_NOT_AVAILABLE`, and the question may still
-/// take effect. All other errors are those of the coordinator.
+/// A request is sent when its future is first polled, and is retried while the coordinator is loading, moving
+/// or unreachable. After about 5 s it fails with `COORDINATOR_NOT_AVAILABLE`, although it may still take
+/// effect. All other errors come from the coordinator.
 pub struct StateStore {
     shards: Arc<Coordinators<ShareStates>>,
     outboxes: Outboxes,
@@ -69,8 +70,8 @@ impl StateStore {
         Arc::new(Self { shards, outboxes, new_image: Notify::new(), create_topic, is_creating })
     }
 
-    /// Sets the function that asks the controller for `__share_group_state`. Only the first call has an
-    /// effect.
+    /// Sets the function that requests the creation of `__share_group_state` from the controller. Only the
+    /// first call has an effect.
     pub fn create_topic_with<F>(&self, create: impl Fn() -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -79,8 +80,8 @@ impl StateStore {
         let _ = self.create_topic.set(create);
     }
 
-    /// Passes the metadata to this broker's coordinators. Then wakes the questions that wait for a
-    /// coordinator.
+    /// Passes the metadata to this broker's share coordinators, and then wakes the requests that are waiting
+    /// for a coordinator.
     pub fn apply_image(&self, image: &Arc<Image>) {
         self.shards.apply_image(image);
         self.new_image.notify_waiters();
@@ -138,7 +139,7 @@ impl StateStore {
                 }
                 Some(broker) => {
                     let answer = Q::outbox(&self.outboxes).send(broker, question.clone());
-                    // The box keeps the future of local questions small.
+                    // Boxing keeps the future small for local requests.
                     match select(answer, self.moved_or_late(&key, broker, deadline).boxed()).await {
                         Either::Left((Ok(answer), _)) => answer,
                         _ => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()),
@@ -156,7 +157,7 @@ impl StateStore {
         }
     }
 
-    /// Waits before the next attempt. Fails if there is no time for one.
+    /// Waits before the next attempt. Fails if the deadline has passed or the coordinators are closed.
     async fn pause(&self, backoff: &mut Backoff, deadline: Instant) -> Result<(), ApiError> {
         if Instant::now() >= deadline || self.shards.is_closed() {
             let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
@@ -168,7 +169,7 @@ impl StateStore {
         Ok(())
     }
 
-    /// Waits until the coordinator of a key has left `broker`, at most until the deadline.
+    /// Waits until the coordinator of a key has moved away from `broker`, or until the deadline.
     async fn moved_or_late(&self, key: &str, broker: NodeId, deadline: Instant) {
         while timeout_at(deadline, self.new_image.notified()).await.is_ok() {
             if self.coordinator(key) != Some(broker) {

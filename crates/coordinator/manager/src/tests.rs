@@ -1,4 +1,4 @@
-//! Shards over a log in memory. The test decides when appends are durable.
+//! Tests of shards on an in-memory log, where the test controls when appends become durable.
 
 mod consumers;
 mod share_groups;

@@ -14,7 +14,7 @@ use crate::{Coordinators, Hosted};
 /// Wakes the timer task when a shard gets an earlier deadline than the one that the task sleeps for.
 #[derive(Debug)]
 pub(crate) struct Alarm {
-    /// The deadline that the task sleeps for, in milliseconds. `i64::MAX` without one.
+    /// The deadline that the task sleeps for, in milliseconds, or `i64::MAX` if there is none.
     planned: AtomicI64,
     sooner: Notify,
 }
@@ -40,7 +40,7 @@ pub(crate) async fn run<C: Hosted>(coordinators: Weak<Coordinators<C>>, alarm: A
     loop {
         let sleep = {
             let Some(coordinators) = coordinators.upgrade() else { return };
-            // `planned` is reset before the deadlines are read. So a deadline that is set in between wakes
+            // Reset `planned` before reading the deadlines, so that a deadline that is set in between wakes
             // this task.
             alarm.planned.store(i64::MAX, Ordering::Release);
             let next = coordinators.deadline();
@@ -56,7 +56,8 @@ pub(crate) async fn run<C: Hosted>(coordinators: Weak<Coordinators<C>>, alarm: A
                 let sleep = tokio::time::sleep(millis(ms));
                 tokio::select! {
                     () = sleep => {}
-                    // During a long request, the alarm is always set again. The task would keep its worker.
+                    // During a long request the alarm fires continuously, so without yielding, this task
+                    // would monopolize its worker thread.
                     () = alarm.sooner.notified() => slice.yield_if_over().await,
                 }
             }

@@ -20,19 +20,20 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Brokers, Coordinators, Hosted, MarkerSender, driver::Driver};
 
-/// First wait before partitions are added again, while the previous transaction is not complete. The wait
-/// doubles after every attempt, up to `add.partitions.to.txn.retry.backoff.ms`. Kafka always waits that long.
+/// Initial backoff before adding partitions is retried because the previous transaction is not complete. It
+/// doubles after every attempt, up to `add.partitions.to.txn.retry.backoff.ms`, whereas Kafka always waits
+/// that long.
 const FIRST_RETRY_MS: i64 = 1;
 
 /// The parts that all transaction coordinators of this broker share.
 pub struct TransactionParts {
-    /// Limits and times.
+    /// Limits and timeouts.
     pub config: TransactionsConfig,
     /// The producer ids of this broker.
     pub producer_ids: Arc<ProducerIds>,
     /// Sends markers to the leaders of partitions.
     pub markers: MarkerSender,
-    /// The brokers with the coordinators of other transactions.
+    /// Used to reach the transaction coordinators on other brokers.
     pub brokers: Arc<dyn Brokers>,
 }
 
@@ -73,17 +74,17 @@ impl Hosted for Transactions {
 }
 
 impl Coordinators<Transactions> {
-    /// Adds partitions to a transaction, or verifies that it has them (KIP-890). Asks the transaction's
-    /// coordinator, on whichever broker it is.
+    /// Adds partitions to a transaction, or verifies that they are part of it (KIP-890), at the transaction's
+    /// coordinator, which may be on another broker.
     ///
     /// The leader of the partitions calls this before it appends the first batch of a transaction. `adds` is
     /// true for clients that do not add partitions themselves: from Produce version 12 and TxnOffsetCommit
     /// version 5 on.
     ///
     /// Returns `NONE` or an error for each partition, in their order. `TRANSACTION_ABORTABLE` means that the
-    /// client must abort: the transaction does not have the partition.
+    /// partition is not part of the transaction, so the client must abort.
     ///
-    /// If the producer's previous transaction is not complete, added partitions wait for its end, at most for
+    /// When adding partitions, waits for the producer's previous transaction to complete, for at most
     /// [`next_transaction_wait_ms`](TransactionsConfig::next_transaction_wait_ms).
     pub async fn join(
         &self,
@@ -135,7 +136,7 @@ impl Coordinators<Transactions> {
         errors.into_iter().map(error_for_producer).collect()
     }
 
-    /// Lists the transactions of all shards, sorted by transactional id. The shards decide before this
+    /// Lists the transactions of all shards, sorted by transactional id. The shards are queried before this
     /// function returns.
     ///
     /// # Errors
@@ -181,7 +182,7 @@ fn to_wire(producer: &Producer, partitions: &[TopicPartition], adds: bool) -> Ad
     AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])
 }
 
-/// Returns the error of each partition from another coordinator.
+/// Extracts the error code of each partition from the response of a remote coordinator.
 fn errors_of(
     response: &AddPartitionsToTxnResponse,
     partitions: &[TopicPartition],

@@ -1,17 +1,18 @@
-//! The meaning of a share coordinator's errors for the brokers that ask it.
+//! Classifies the errors of a share coordinator for the brokers that send requests to it.
 
 use ottla_metadata::Image;
 use ottla_types::ErrorCode;
 
 use crate::ShareKey;
 
-/// True if the same request may succeed soon. `image` is the metadata of the broker that asks.
+/// True if the error is transient, so that a retry may succeed soon. `image` is the metadata of the
+/// requesting broker.
 pub fn may_pass(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
     match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE
         | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
         | ErrorCode::NOT_COORDINATOR => true,
-        // The coordinator's metadata may lack a new partition.
+        // The coordinator's metadata may not have a new partition yet.
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
             image.partition_by_id(key.partition.topic, key.partition.partition).is_some()
         }
@@ -19,7 +20,7 @@ pub fn may_pass(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
     }
 }
 
-/// True for errors that end by themselves, while the stored state stays valid.
+/// True for transient errors after which the stored state is still valid.
 pub fn is_retriable(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -1,33 +1,38 @@
-//! Tells which log a stored state belongs to (ADR 0070).
+//! Detects share state that refers to records which the partition has lost (ADR 0070).
 //!
-//! After a loss of records, new ones get the same offsets. Only their leader epochs differ.
+//! If all replicas lose the end of a log, new records reuse offsets that a share group may already have
+//! finished, and the group would skip them. Only the leader epochs distinguish the new records from the lost
+//! ones. The stored state therefore includes the log's most recent leader epochs, which are compared with
+//! those of a later leader to find the offset at which the two logs diverge.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{LeaderEpoch, Offset};
 
-/// Tag of the field in requests and records that has a [`LogHistory`]. Kafka ignores it.
+/// The tagged field that carries a [`LogHistory`] in requests and records. Kafka ignores it.
 const HISTORY_TAG: i32 = 10_001;
 /// Maximum number of epochs in a write. Each stored record repeats them, so older ones are left out.
 const STORED_EPOCHS: usize = 8;
-/// Maximum number of epochs in a read. A loss before the oldest one is not found.
+/// Maximum number of epochs in a read. A loss of records before the oldest of them goes undetected.
 const MAX_EPOCHS: usize = 4096;
 const ENTRY_BYTES: usize = size_of::<LeaderEpoch>() + size_of::<Offset>();
 
-/// The last epochs of a leader's log, each with its first offset. The default stands for an unknown log.
+/// The most recent leader epochs of a log, each with its start offset. The empty default means that the log
+/// is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogHistory(Vec<(LeaderEpoch, Offset)>);
 
 impl LogHistory {
-    /// Takes the last ones of a log's epochs, which ascend. A read needs all since the state's last write.
+    /// Takes the most recent of a log's epochs, which must be in ascending order. A read needs all epochs
+    /// since the state was last written.
     #[must_use]
     pub fn of(epochs: &[(LeaderEpoch, Offset)]) -> Self {
         debug_assert!(epochs.is_sorted(), "the epochs ascend");
         Self(epochs[epochs.len().saturating_sub(MAX_EPOCHS)..].to_vec())
     }
 
-    /// Returns the part that a write needs.
+    /// Keeps only the few most recent epochs that a write carries.
     #[must_use]
     pub fn recent(mut self) -> Self {
         self.0.drain(..self.0.len().saturating_sub(STORED_EPOCHS));
@@ -35,7 +40,8 @@ impl LogHistory {
         self
     }
 
-    /// Returns the history of a log of which only the present epoch is known, without its start.
+    /// Returns the history for an offset reset, where only the log's current epoch is known, but not its
+    /// start offset.
     pub(crate) fn up_to(epoch: LeaderEpoch) -> Self {
         Self(vec![(epoch, Offset::MAX)])
     }
@@ -61,8 +67,10 @@ impl LogHistory {
         if bytes.is_empty() { BTreeMap::new() } else { BTreeMap::from([(HISTORY_TAG, bytes.into())]) }
     }
 
-    /// Returns the history of a state after a write from the log `written`. Writes may arrive out of order.
-    /// The history of a reset always gives way, because a replaced leader's outcomes belong to its own log.
+    /// Returns the history that a state has after a write with the history `written`. Writes may arrive out
+    /// of order, so an older history does not replace a newer one. The exception is the history of an offset
+    /// reset, which is always replaced, because the delivery outcomes that a deposed leader writes refer to
+    /// its own log.
     pub(crate) fn after(&self, written: Self) -> Self {
         let is_reset = matches!(self.0[..], [(_, Offset::MAX)]);
         if written.is_older_than(self) && !is_reset { self.clone() } else { written.recent() }
@@ -73,10 +81,10 @@ impl LogHistory {
         self.0.last().zip(other.0.last()).is_some_and(|((own, _), (its, _))| own < its)
     }
 
-    /// Returns the offset from which the log of a `later` leader has none of this log's records.
+    /// Returns the offset at which the log of a `later` leader diverges from this log.
     ///
-    /// As in KIP-279, logs are equal up to the end of their last common epoch. The starts of earlier epochs
-    /// prove nothing, because a replica of a compacted log can have other ones.
+    /// As in KIP-279, two logs are equal up to the end of their last common epoch. The start offsets of
+    /// earlier epochs are not compared, because they can differ between replicas of a compacted log.
     pub(crate) fn fork(&self, later: &Self) -> Option<Offset> {
         if !self.is_older_than(later) {
             return None;
@@ -84,7 +92,8 @@ impl LogHistory {
         self.first_unknown_to(later).into_iter().chain(later.first_unknown_to(self)).min()
     }
 
-    /// Returns the start of the last epochs that `other` lacks, although it reaches back to them.
+    /// Returns the start offset of the trailing epochs that are missing from `other`, even though `other`
+    /// reaches back far enough to include them.
     fn first_unknown_to(&self, other: &Self) -> Option<Offset> {
         let (oldest, _) = other.0.first()?;
         let is_unknown = |epoch| epoch > *oldest && other.0.iter().all(|(known, _)| *known != epoch);

@@ -4,8 +4,9 @@
 //! [`Shard`](ottla_state_machine::Shard) runs it. The state of a share partition is its newest snapshot, and
 //! the updates after that snapshot. A tombstone deletes the state.
 //!
-//! The topic is not compacted. The coordinator deletes the log before the oldest snapshot that it needs. Idle
-//! share partitions get new snapshots, so that they do not hold the log back.
+//! The topic is not compacted. Instead, the coordinator prunes the log up to the oldest snapshot that it
+//! still needs, and writes new snapshots of idle share partitions so that their old ones do not prevent
+//! pruning.
 
 mod batches;
 mod command;
@@ -29,7 +30,7 @@ use partition::Stored;
 pub use record::{Record, Snapshot, Update};
 use upkeep::Timers;
 
-/// Number of share partitions and batches from which a decision counts as long.
+/// Number of share partitions plus batches at which a decision is treated as long-running.
 const MANY: usize = 10_000;
 
 /// Memory of a share partition in bytes, without its group's id and its batches.
@@ -60,8 +61,8 @@ pub struct ShareStates {
     config: StateConfig,
     image: Arc<Image>,
     states: BTreeMap<ShareKey, Stored>,
-    /// The offset of the next record. It is too low if a client has written to the log. Pruning then keeps
-    /// more.
+    /// The offset of the next record. It is too low if a client has produced to the topic, in which case
+    /// pruning merely keeps more records.
     next_offset: Offset,
     /// Number of records that were loaded.
     loaded: usize,
@@ -91,7 +92,8 @@ impl ShareStates {
             Record::Snapshot(key, snapshot) => {
                 self.states.entry(key.clone()).or_default().replace(snapshot, offset);
             }
-            // A pruned log may begin with updates. A snapshot or a tombstone of their key follows.
+            // A pruned log may begin with updates whose snapshot is gone. A newer snapshot or a tombstone for
+            // their key follows.
             Record::Update(key, update) => {
                 self.states.entry(key.clone()).or_insert_with(|| Stored::starting_at(offset)).update(update);
             }
@@ -210,7 +212,7 @@ impl Coordinator for ShareStates {
         decision: DecisionOf<Self>,
         error: ErrorCode,
     ) -> DecisionOf<Self> {
-        // The next round of cold snapshots repeats refused snapshots and tombstones.
+        // The next round of cold snapshots retries the refused snapshots and tombstones.
         self.timers.start(&self.config, ctx.now, self.next_offset);
         let answers = decision.answers.into_iter().map(|(to, answer)| (to, Self::failed(answer, error)));
         Decision { records: Vec::new(), answers: answers.collect() }

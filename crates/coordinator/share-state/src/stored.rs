@@ -34,7 +34,7 @@ pub enum RecordState {
     Acquired = 1,
     /// A consumer has accepted the record.
     Acknowledged = 2,
-    /// The record waits for its dead letter (KIP-1191).
+    /// The record is waiting to be written to the dead letter topic (KIP-1191).
     Archiving = 3,
     /// The record is not delivered again, although no consumer has accepted it.
     Archived = 4,
@@ -49,10 +49,10 @@ impl RecordState {
     }
 }
 
-/// Neighbouring records with the same stored state.
+/// Consecutive records with the same stored state.
 ///
-/// Where two batches overlap, the one with the higher delivery count wins, and then the higher state. So
-/// writes may be repeated, and may arrive in any order.
+/// Where two batches overlap, the higher delivery count wins, and if the counts are equal, the higher state.
+/// Writes can therefore be retried and may arrive in any order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateBatch {
     /// The offsets. Kafka's messages name the last offset instead of the end.
@@ -63,10 +63,10 @@ pub struct StateBatch {
     pub delivery_count: i16,
 }
 
-/// The answer of ReadShareGroupState.
+/// The response to ReadShareGroupState.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredState {
-    /// Grows when the group coordinator replaces the state. Writes with a lower one are refused.
+    /// Increases when the group coordinator replaces the state. Writes with a different epoch are refused.
     pub state_epoch: i32,
     /// All records before this offset are finished. May be [`UNKNOWN_START`].
     pub start: Offset,
@@ -87,11 +87,11 @@ pub struct StateWrite {
     pub finished: i32,
     /// The records that have changed.
     pub batches: Vec<StateBatch>,
-    /// The log that has these records. The driver adds it.
+    /// The leader epochs of the log that these records belong to. The driver fills this in.
     pub history: LogHistory,
 }
 
-/// The answer of ReadShareGroupStateSummary.
+/// The response to ReadShareGroupStateSummary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateSummary {
     /// See [`StoredState::state_epoch`].

@@ -1,7 +1,8 @@
-//! Commands to the coordinator, and its answers. The router translates the versions of each API.
+//! Commands to the transaction coordinator, and its responses. The router translates the versions of each
+//! API.
 //!
-//! Strings of a command stay in the coordinator after the request. The caller must copy them out of the
-//! network buffer.
+//! The coordinator retains the strings of a command after the request, so the caller must copy them out of
+//! the network buffer.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,7 +21,8 @@ pub enum Command {
     VerifyPartitions(VerifyPartitions),
     /// EndTxn (26).
     End(EndTxn),
-    /// Partitions have their markers. `producer` is from the [`Markers`]. Not answered.
+    /// Markers have been written to some partitions. `producer` is from the [`Markers`]. This event has no
+    /// response.
     MarkersWritten {
         /// The producer in the markers.
         producer: Producer,
@@ -31,12 +33,12 @@ pub enum Command {
     Describe(Arc<str>),
     /// ListTransactions (66).
     List(ListTransactions),
-    /// The cluster's `transaction.version` has changed. Not answered.
+    /// The cluster's `transaction.version` has changed. This event has no response.
     SetVersion(i16),
-    /// Memory is short, so the oldest idle ids expire. Not answered.
+    /// Memory is short, so the oldest idle ids must expire early. This event has no response.
     ExpireOldest,
-    /// The timer of a transactional id has fired. Made by [`Core::due`](ottla_state_machine::Core::due), and
-    /// not answered.
+    /// The timer of a transactional id has fired. This event comes from
+    /// [`Core::due`](ottla_state_machine::Core::due) and has no response.
     Due(Arc<str>),
 }
 
@@ -120,7 +122,7 @@ pub struct ListTransactions {
     pub longer_than_ms: Option<i64>,
 }
 
-/// An answer. [`Ask`](ottla_state_machine::Ask) names the variant for each question.
+/// A response. [`Ask`](ottla_state_machine::Ask) maps each request type to its variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The producer to continue with.
@@ -138,14 +140,14 @@ pub enum Answer {
 pub struct ProducerAnswer {
     /// `NONE`, or why the request failed.
     pub error: ErrorCode,
-    /// -1 with errors, and for clients that keep their epoch after a transaction.
+    /// The producer id, or -1 after an error and for clients that keep their epoch after a transaction.
     pub producer_id: ProducerId,
     /// -1 if there is no producer id.
     pub producer_epoch: ProducerEpoch,
 }
 
 impl ProducerAnswer {
-    /// Returns an answer without a producer id.
+    /// Returns a response without a producer id.
     pub(crate) fn without_id(error: ErrorCode) -> Self {
         Self { error, producer_id: NO_ID, producer_epoch: NO_EPOCH }
     }
@@ -169,8 +171,8 @@ pub struct ListedTransaction {
 }
 
 impl Answer {
-    /// Returns an error answer of the same kind. Used if the log did not store the records that the answer
-    /// depends on.
+    /// Returns an error response of the same kind, for when the log did not store the records that the
+    /// response depends on.
     pub(crate) fn failed(self, error: ErrorCode) -> Self {
         match self {
             Self::Producer(_) => Self::Producer(ProducerAnswer::without_id(error)),
@@ -180,8 +182,8 @@ impl Answer {
     }
 }
 
-/// Transaction markers that the leaders of partitions must write (WriteTxnMarkers). The sender repeats them
-/// until every partition has its marker, and reports them with [`Command::MarkersWritten`].
+/// Transaction markers that the leaders of partitions must write (WriteTxnMarkers). The sender retries until
+/// every partition has its marker, and reports its progress with [`Command::MarkersWritten`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     /// The producer in the markers.

@@ -8,11 +8,12 @@ use crate::{
 };
 
 impl Transaction {
-    /// Returns the state to write, which is usually the prepared transaction. `None` if the epoch shows that
-    /// the request is repeated, and the transaction is already complete.
+    /// Returns the state to write, which is usually the prepared transaction, or `None` if the epoch shows
+    /// that the request is a retry and the transaction is already complete.
     ///
-    /// Before `transaction.version` 2, a retry looks like the end of a later transaction, which a replaced
-    /// coordinator does not know. So the complete state is written again, which only the real one can do.
+    /// Before `transaction.version` 2, a retry cannot be told apart from the end of a later transaction,
+    /// which a deposed coordinator would not know about. The completed state is therefore written again,
+    /// because only the current coordinator can get that record committed.
     pub(crate) fn end(
         &self,
         producer: &Producer,
@@ -35,24 +36,26 @@ impl Transaction {
         match self.state {
             State::Ongoing => Ok(Some(self.prepare(commit, client_version, next_id()?, wall_ms))),
             State::PrepareCommit | State::PrepareAbort => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
-            // With `transaction.version` 2, clients also abort if they do not know whether a transaction
-            // began.
+            // With `transaction.version` 2, clients also send an abort when they do not know whether a
+            // transaction has begun.
             _ if has_epochs && !is_repeated && !commit => {
                 Ok(Some(self.prepare(false, client_version, next_id()?, wall_ms)))
             }
             State::CompleteCommit if is_repeated && commit => Ok(confirmation()),
             State::CompleteAbort if is_repeated && !commit => Ok(confirmation()),
-            // The transaction has timed out. Kafka Streams survives this error, but not Kafka's.
+            // The transaction has timed out. Kafka Streams recovers from `PRODUCER_FENCED`, but not from the
+            // error that Kafka returns here.
             State::CompleteAbort if has_epochs && is_repeated => Err(ErrorCode::PRODUCER_FENCED),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         }
     }
 
-    /// Checks the producer of an EndTxn request. The end of a transaction raises the epoch, so a repeated
-    /// request has the previous epoch. Returns true for a repeated request.
+    /// Checks the producer of an EndTxn request, and returns true if the request is a retry. Ending a
+    /// transaction bumps the epoch, so a retry carries the previous epoch.
     ///
-    /// The transaction of an older client ends in the epoch that this client got. A request with the previous
-    /// epoch then comes from a fenced producer, to which Kafka 4.4 would hand the epoch of its successor.
+    /// The transaction of an older client ends without an epoch bump. In that case, a request with the
+    /// previous epoch comes from a fenced producer and is refused, whereas Kafka 4.4 would hand it the epoch
+    /// of its successor.
     fn check_end(&self, producer: &Producer) -> Result<bool, ErrorCode> {
         let is_same = producer.producer_epoch == self.producer_epoch;
         let has_next_epoch = producer.producer_epoch.checked_add(1) == Some(self.producer_epoch);

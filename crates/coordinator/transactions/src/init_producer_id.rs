@@ -9,8 +9,8 @@ use crate::{
 };
 
 impl Transaction {
-    /// Returns the state after InitProducerId. An ongoing transaction is aborted first, so the client must
-    /// repeat the request.
+    /// Returns the state after InitProducerId. An ongoing transaction is aborted first, in which case the
+    /// client must retry the request.
     pub(crate) fn init(
         &self,
         init: &InitProducerId,
@@ -23,7 +23,7 @@ impl Transaction {
             _ if init.expected.is_some_and(|expected| !self.may_be(expected)) => {
                 Err(ErrorCode::PRODUCER_FENCED)
             }
-            // A delayed copy of an earlier request must not abort the producer's next transaction.
+            // A delayed duplicate of an earlier request must not abort the producer's next transaction.
             State::Ongoing if init.expected.is_some_and(|(_, epoch)| epoch != self.producer_epoch) => {
                 Err(ErrorCode::PRODUCER_FENCED)
             }
@@ -52,7 +52,8 @@ impl Transaction {
     ) -> Result<((ProducerId, ProducerEpoch), ProducerEpoch), ErrorCode> {
         let current = self.producer_epoch;
         match expected {
-            // The client repeats a request whose response was lost.
+            // The epoch is not the current one, which is only valid if the client is retrying a request whose
+            // response was lost.
             Some(epoch) if epoch != current && current != NO_EPOCH => {
                 let is_repeated = epoch == self.last_producer_epoch;
                 let same = ((self.producer_id, current), self.last_producer_epoch);
@@ -78,7 +79,8 @@ impl Transaction {
         Ok(self.fence(version, next_id, wall_ms))
     }
 
-    /// Returns the producer id to continue with after this transaction, if the epochs are used up. Else -1.
+    /// Returns the producer id to continue with after this transaction if the epochs are used up, and -1
+    /// otherwise.
     pub(crate) fn next_id(&self, ids: &ProducerIds) -> Result<ProducerId, ErrorCode> {
         if self.is_exhausted() { ids.take() } else { Ok(NO_ID) }
     }

@@ -2,8 +2,8 @@
 //! transactions (KIP-98, KIP-360, KIP-890).
 //!
 //! [`Transactions`] holds the transactional ids of one partition of `__transaction_state`. It is pure:
-//! commands go in, records and answers come out, time is an argument. A [`Shard`](ottla_state_machine::Shard)
-//! connects it with the partition's log. [`Record`] has Kafka's format.
+//! commands go in, records and responses come out, and time is an argument. A
+//! [`Shard`](ottla_state_machine::Shard) connects it with the partition's log. [`Record`] has Kafka's format.
 //!
 //! A transaction ends in three steps:
 //!
@@ -12,7 +12,8 @@
 //!    all partitions, until each has written its marker. [`Command::MarkersWritten`] reports the progress.
 //! 3. After the last marker, the transaction is complete, and the next one can begin.
 //!
-//! A new coordinator repeats step 2 for all prepared transactions. A second marker changes nothing.
+//! A new coordinator repeats step 2 for all prepared transactions, which is safe because a duplicate marker
+//! has no effect.
 //!
 //! [`Command::AddPartitions`] adds partitions to a transaction. Old clients send this command before they
 //! produce. For clients with `transaction.version` 2, the leader of the partition sends the command. Before a

@@ -1,6 +1,8 @@
-//! Transaction markers on their way to the leaders of partitions, until every partition has its marker.
+//! Queues transaction markers for the leaders of partitions, and retries until every partition has its
+//! marker.
 //!
-//! Each broker gets one request at a time. Markers that come meanwhile share the next request.
+//! Each broker has at most one request in flight. Markers that arrive in the meantime are batched into its
+//! next request.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -11,9 +13,9 @@ use ottla_types::{Backoff, ErrorCode, Millis, NO_LEADER, NodeId, TopicPartition}
 
 use crate::{Command, Markers};
 
-/// First wait in milliseconds before markers are sent again to partitions without a leader, or whose leader
-/// did not write them. The wait doubles after every attempt. Times are multiples of it, so that transactions
-/// share requests.
+/// Initial backoff in milliseconds before markers are resent to partitions that have no leader, or whose
+/// leader did not write them. The backoff doubles after every attempt. Retry times are rounded down to
+/// multiples of this value, so that the retries of several transactions share a request.
 const RETRY_MS: i64 = 50;
 /// Wait between two attempts.
 const BACKOFF: Backoff = Backoff::from_millis(RETRY_MS, 500);
@@ -71,8 +73,10 @@ impl Missing {
             ),
             Self::Refused(broker, ErrorCode::NOT_ENOUGH_REPLICAS) => (
                 format!("its leader, broker {broker}, has too few in-sync replicas"),
-                "Start the brokers of its other replicas, or lower min.insync.replicas. If a mirror starts or \
-                 stops this topic, that is the cause instead: see kafka-cluster-mirrors --describe.".to_owned(),
+                "Start the brokers of its other replicas, or lower min.insync.replicas. The same error \
+                 occurs while mirroring of this topic is starting or stopping: check with \
+                 kafka-cluster-mirrors --describe."
+                    .to_owned(),
             ),
             Self::Refused(broker, error) => (
                 format!("its leader, broker {broker}, returned {}", error.name()),
@@ -86,12 +90,12 @@ impl Missing {
     }
 }
 
-/// The next steps of the driver.
+/// The actions that the driver must take next.
 #[derive(Debug)]
 pub struct Next<S> {
     /// One request for each of these brokers.
     pub requests: BTreeMap<NodeId, Vec<Unwritten<S>>>,
-    /// Reports for the shards: these partitions need no marker any more.
+    /// Commands that tell the shards which partitions no longer need a marker.
     pub reports: Vec<(S, Command)>,
     /// Log lines about partitions that have had no marker for a while, one for each partition.
     pub warnings: Vec<String>,
@@ -108,9 +112,9 @@ impl<S> Default for Next<S> {
 pub struct MarkerQueue<S> {
     /// Brokers with a request in flight, each with the markers for its next request.
     busy: BTreeMap<NodeId, Vec<Unwritten<S>>>,
-    /// Markers that are sent again, by time.
+    /// Markers to resend, by the time of their next attempt.
     postponed: BTreeMap<Millis, Vec<Unwritten<S>>>,
-    /// Partitions with a warning in the log, until they have a marker.
+    /// Partitions for which a warning has been logged. They stay in this set until their marker is written.
     warned: HashSet<TopicPartition>,
 }
 
@@ -154,7 +158,7 @@ impl<S: Clone> MarkerQueue<S> {
     }
 
     /// Handles the response of a broker to the markers in `sent`. `result` returns the error code of a
-    /// partition. Without `result`, the broker did not answer.
+    /// partition, and is `None` if the broker did not respond.
     pub fn answered(
         &mut self,
         now: Millis,
@@ -165,7 +169,8 @@ impl<S: Clone> MarkerQueue<S> {
         let mut next = Next::default();
         let later = self.busy.remove(&broker).unwrap_or_default();
         let Some(result) = result else {
-            // Another broker may lead the partitions by now, also those of the next request.
+            // Another broker may lead the partitions by now, so also postpone the markers that were queued
+            // for the next request.
             for one in sent.into_iter().chain(later) {
                 self.postpone(now, one, |_| Missing::NoAnswer(broker), &mut next);
             }
@@ -315,7 +320,7 @@ mod tests {
         assert_eq!(queue.deadline(), None);
     }
 
-    /// The broker gives no answer.
+    /// The broker does not respond.
     const SILENT: Option<fn(&Markers, &TopicPartition) -> Option<ErrorCode>> = None;
 
     #[test]

@@ -39,7 +39,7 @@ impl ProducerIds {
         *self.left.lock() = block;
     }
 
-    /// Sets a function that is called when an id is wanted and none is left. The function must request a new
+    /// Sets a function that is called when an id is needed and none is left. The function must request a new
     /// block without waiting for the response. Only the first call of `on_empty` has an effect.
     pub fn on_empty(&self, request: impl Fn() + Send + Sync + 'static) {
         let _ = self.when_empty.set(Box::new(request));

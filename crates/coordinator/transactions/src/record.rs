@@ -1,5 +1,5 @@
-//! Records of `__transaction_state` in Kafka's encoding. Writes what Kafka 4.4 writes, with one more tagged
-//! field. Reads what every older broker wrote.
+//! Records of `__transaction_state` in Kafka's encoding. They are written as by Kafka 4.4, with one
+//! additional tagged field, and the records of all older Kafka versions can be read.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -31,8 +31,9 @@ pub enum Record {
         transactional_id: Arc<str>,
         /// The state.
         value: Transaction,
-        /// True from `transaction.version` 1 on. Older brokers cannot read such a record, and older records
-        /// lack the previous and next producer id, the previous epoch and the client's version.
+        /// True for the flexible record version, which is used from `transaction.version` 1 on and which
+        /// older brokers cannot read. The older version lacks the previous and next producer id, the previous
+        /// epoch and the client's version.
         is_flexible: bool,
     },
     /// The transactional id has expired.
@@ -60,7 +61,7 @@ impl Record {
         })
     }
 
-    /// Decodes a record. Returns `None` for records of later types.
+    /// Decodes a record. Returns `None` for unknown record types, which newer versions may write.
     ///
     /// # Errors
     /// If key or value are malformed or have an unknown version.

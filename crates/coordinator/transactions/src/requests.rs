@@ -1,5 +1,5 @@
-//! One function per command. Each finds the transactional id, asks its transaction for the next state, and
-//! returns the record of that state.
+//! The command handlers. Each one looks up the transactional id, computes the next state of its transaction,
+//! and returns the record of that state.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::{
 /// A decision of the transaction coordinator.
 type Decided = DecisionOf<Transactions>;
 
-/// Milliseconds until the next check of an id that has expired only by a clock that is in doubt.
+/// Maximum time in milliseconds until the next check of an id that has expired according to the wall clock,
+/// while that clock is not yet trusted.
 const CLOCK_DOUBT_MS: i64 = 60_000;
 
 impl Transactions {
@@ -46,7 +47,7 @@ impl Transactions {
                 ));
                 ProducerAnswer::of(next)
             }
-            // An ongoing transaction is aborted first, and the client asks again.
+            // An ongoing transaction is aborted first, and the client retries.
             Ok(_) => ProducerAnswer::without_id(ErrorCode::CONCURRENT_TRANSACTIONS),
             Err(error) => ProducerAnswer::without_id(*error),
         };
@@ -120,8 +121,8 @@ impl Transactions {
         Decision::with(records, from, Answer::Producer(answer))
     }
 
-    /// Notes which partitions have their markers. This progress is not in the log: the next coordinator
-    /// writes all markers again.
+    /// Records which partitions have their markers. This progress is not written to the log, so the next
+    /// coordinator writes all markers again.
     pub(crate) fn markers_written(
         &mut self,
         ctx: &Ctx<'_>,
@@ -143,7 +144,7 @@ impl Transactions {
         self.complete(ctx, id, next)
     }
 
-    /// Completes a transaction, and begins the next one if partitions wait for it.
+    /// Completes a transaction, and begins the next one if requests to add partitions were waiting for that.
     fn complete(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, completed: Transaction) -> Decided {
         let mut next = None;
         let mut answers = Vec::new();
@@ -161,7 +162,8 @@ impl Transactions {
         Decision { records, answers }
     }
 
-    /// Answers the requests that have waited too long for the previous transaction. Their clients retry.
+    /// Fails the requests that have waited too long for the previous transaction, so that their clients
+    /// retry.
     fn stop_waiting(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Vec<(Token, Answer)> {
         let Some(waiting) = self.waiting.remove(id) else { return Vec::new() };
         let (late, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|one| one.until <= ctx.now);
@@ -231,8 +233,9 @@ impl Transactions {
         std::iter::once(next).chain(completed).map(record).collect()
     }
 
-    /// Notes when an ongoing transaction times out. A start in the future counts as now: the wall clock has
-    /// stepped back since, or the previous coordinator's clock is ahead.
+    /// Records when an ongoing transaction times out. A start time in the future is treated as now, because
+    /// it means that the wall clock has since stepped back, or that the previous coordinator's clock is
+    /// ahead.
     pub(crate) fn start_timeout(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, transaction: &Transaction) {
         if transaction.state == State::Ongoing
             && let Some(due_ms) = transaction.due_ms(self.config.id_expiration_ms)

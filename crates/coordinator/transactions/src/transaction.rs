@@ -1,4 +1,4 @@
-//! One transactional id: its producer, its transaction, and how they change.
+//! The state of one transactional id (its producer and its latest transaction), and the state transitions.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,14 @@ use crate::Producer;
 pub const NO_ID: ProducerId = -1;
 /// No producer epoch.
 pub const NO_EPOCH: ProducerEpoch = -1;
-/// Highest epoch that a client gets. The next epoch only fences that client. After that, the producer gets a
-/// new id.
+/// Highest epoch that is given to a client. The one epoch above it is reserved for fencing that client, after
+/// which the producer gets a new id.
 pub(crate) const LAST_EPOCH: ProducerEpoch = i16::MAX - 1;
 /// A transaction with this timeout never times out: an external coordinator ends it (KIP-939).
 const NEVER_MS: i32 = i32::MAX;
 
-/// True if every transaction gets a new epoch: from `transaction.version` 2 on (KIP-890).
+/// True if the producer epoch is bumped for every transaction, which is the case from `transaction.version` 2
+/// on (KIP-890).
 pub(crate) fn raises_epoch(transaction_version: i16) -> bool {
     transaction_version >= 2
 }
@@ -39,7 +40,7 @@ pub enum State {
 }
 
 impl State {
-    /// All states, by their number in the log.
+    /// All states, indexed by the number that represents them in the log.
     pub(crate) const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
@@ -74,24 +75,26 @@ impl State {
 pub struct Transaction {
     /// The producer id.
     pub producer_id: ProducerId,
-    /// The producer id before the last change. It differs from `producer_id` after the epochs were used up.
+    /// The producer id before the last transition. It differs from `producer_id` when the id was replaced
+    /// because its epochs were exhausted.
     pub previous_producer_id: ProducerId,
-    /// The producer id after this transaction, if its epochs are used up. Else -1.
+    /// The producer id to switch to after this transaction if the epochs are exhausted, otherwise -1.
     pub next_producer_id: ProducerId,
     /// The epoch of the producer id. -1 before the first InitProducerId is logged.
     pub producer_epoch: ProducerEpoch,
-    /// The epoch that the producer had before, for repeated requests. -1 in a record of Kafka.
+    /// The producer's previous epoch, which is used to recognize retries. It is -1 in records that Kafka
+    /// wrote.
     pub last_producer_epoch: ProducerEpoch,
-    /// Longest duration of a transaction in milliseconds.
+    /// Transaction timeout in milliseconds.
     pub timeout_ms: i32,
     /// The state.
     pub state: State,
     /// The partitions of an ongoing transaction. In a prepared transaction, only the partitions without a
     /// marker.
     pub partitions: BTreeSet<TopicPartition>,
-    /// Wall clock at the transaction's begin, in milliseconds; -1 before the first one.
+    /// Wall-clock time at which the transaction began, in milliseconds; -1 before the first transaction.
     pub started_ms: i64,
-    /// Wall clock of the last change, in milliseconds.
+    /// Wall-clock time of the last change, in milliseconds.
     pub updated_ms: i64,
     /// The `transaction.version` that the client uses.
     pub client_version: i16,
@@ -115,7 +118,7 @@ impl Transaction {
         }
     }
 
-    /// Compares the producer of a request with the current one.
+    /// Checks that a request carries the current producer id and epoch.
     pub(crate) fn check(&self, producer: &Producer) -> Result<(), ErrorCode> {
         if self.producer_id != producer.producer_id {
             Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
@@ -135,7 +138,7 @@ impl Transaction {
         Self { previous_producer_id: self.producer_id, state, updated_ms: wall_ms, ..self.clone() }
     }
 
-    /// Gives the producer an id and epoch to begin with. `last` is the previous epoch.
+    /// Returns the `Empty` state with a newly assigned producer id and epoch. `last` is the previous epoch.
     pub(crate) fn renew(
         &self,
         (producer_id, producer_epoch): (ProducerId, ProducerEpoch),
@@ -154,11 +157,13 @@ impl Transaction {
         }
     }
 
-    /// Adds partitions. The first ones begin the transaction. Returns `None` if the transaction has them
-    /// already, and the epoch shows that the request is repeated.
+    /// Adds partitions, and begins a transaction if none is ongoing. Returns `None` if there is nothing to
+    /// write, because the transaction already has the partitions and the epoch proves that the request is a
+    /// retry.
     ///
-    /// Before `transaction.version` 2, a replaced coordinator cannot tell a retry from the start of a later
-    /// transaction. So the unchanged state is written again, as in [`end`](Self::end).
+    /// Before `transaction.version` 2, the epoch proves nothing: a coordinator that has been replaced cannot
+    /// tell a retry from the start of a later transaction. The unchanged state is therefore written again, as
+    /// in [`end`](Self::end).
     pub(crate) fn add(
         &self,
         producer: &Producer,
@@ -182,7 +187,7 @@ impl Transaction {
         Ok(Some(next))
     }
 
-    /// Decides the outcome. `next_producer_id` is -1 unless the epochs are used up.
+    /// Moves to `PrepareCommit` or `PrepareAbort`. `next_producer_id` is -1 unless the epochs are exhausted.
     pub(crate) fn prepare(
         &self,
         commit: bool,
@@ -203,7 +208,7 @@ impl Transaction {
         next
     }
 
-    /// Aborts an ongoing transaction and fences its producer by a higher epoch. `version` is the cluster's
+    /// Aborts an ongoing transaction and fences its producer by bumping the epoch. `version` is the cluster's
     /// `transaction.version`.
     pub(crate) fn fence(&self, version: i16, next_producer_id: ProducerId, wall_ms: i64) -> Self {
         if raises_epoch(version) {
@@ -241,8 +246,9 @@ impl Transaction {
         match self.state {
             State::Ongoing if self.timeout_ms == NEVER_MS => None,
             State::Ongoing => Some(self.started_ms.saturating_add(i64::from(self.timeout_ms) + 1)),
-            // If markers are missing, their sender reports when they are written. So a prepared
-            // transaction needs this timer only if the log has refused its completion.
+            // While markers are outstanding, the marker sender's report triggers the completion. A prepared
+            // transaction only needs a timer if all markers are written but the completion could not be
+            // appended to the log.
             _ if self.state.is_prepared() => self.partitions.is_empty().then_some(self.updated_ms),
             _ => Some(self.updated_ms.saturating_add(expiration_ms.into())),
         }

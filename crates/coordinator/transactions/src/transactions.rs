@@ -1,4 +1,5 @@
-//! All transactional ids of one partition: finds the transactional id of each command, and runs the timers.
+//! The transaction coordinator's state machine for one partition of `__transaction_state`. It dispatches each
+//! command to its transactional id, and runs the timeout and expiry timers.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,29 +15,31 @@ use crate::{
 /// A decision of the transaction coordinator.
 type Decided = DecisionOf<Transactions>;
 
-/// Pause in milliseconds before a timer repeats a change that the log has refused.
+/// Delay in milliseconds before a timer retries a change that could not be appended to the log.
 pub(crate) const RETRY_MS: i64 = 1_000;
 
-/// Memory of a transactional id in bytes, with its timers and without its name.
+/// Estimated memory of a transactional id in bytes, including its timers but not the id string.
 const ID_BYTES: usize = 400;
-/// Memory of a partition in a transaction in bytes, without its topic's name.
+/// Estimated memory of a partition in a transaction in bytes, excluding the topic name.
 const PARTITION_BYTES: usize = 100;
-/// Milliseconds for which an idle id stays even if memory is short. A producer that outlives its id must be
-/// replaced, and a job that restarts later can no longer ask for the outcome of its last transaction.
+/// Milliseconds for which an idle id is kept even under memory pressure. Expiry is not harmless: a producer
+/// that outlives its id must be recreated, and a job that restarts later can no longer query the outcome of
+/// its last transaction.
 const MIN_IDLE_MS: i64 = 86_400_000;
 /// Maximum number of ids that expire early in one step. The next step follows if memory is still short.
 const MAX_EXPIRED: usize = 10_000;
 
-/// Limits and times of the transaction coordinator. Each field is named after its configuration key.
+/// Limits and timeouts of the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionsConfig {
     /// `transaction.max.timeout.ms`: longest timeout that a client may ask for.
     pub max_timeout_ms: i32,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: transactions time out only at multiples
-    /// of this time. Applications that overrun their timeout during a failover rely on that grace.
+    /// of this interval. Applications that overrun their timeout during a failover rely on the resulting
+    /// grace period.
     pub abort_interval_ms: u32,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: longest time that partitions wait until the previous
-    /// transaction of their client is complete.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a request to add partitions may wait for the
+    /// producer's previous transaction to complete.
     pub next_transaction_wait_ms: i32,
     /// `add.partitions.to.txn.retry.backoff.ms`: longest wait between two attempts within that time.
     pub retry_backoff_ms: u32,
@@ -56,7 +59,7 @@ impl Default for TransactionsConfig {
     }
 }
 
-/// A request to add partitions to the next transaction, while the previous one is not complete.
+/// A request to add partitions to the next transaction, which is waiting for the previous one to complete.
 #[derive(Debug)]
 pub(crate) struct WaitingPartitions {
     pub(crate) token: Token,
@@ -76,13 +79,14 @@ pub struct Transactions {
     /// The cluster's `transaction.version`. The format of records and the fencing of producers depend on it.
     pub(crate) version: i16,
     pub(crate) by_id: HashMap<Arc<str>, Transaction>,
-    /// Partitions that wait for a prepared transaction to complete, by transactional id.
+    /// Requests to add partitions that are waiting for a prepared transaction to complete, by transactional
+    /// id.
     pub(crate) waiting: HashMap<Arc<str>, Vec<WaitingPartitions>>,
     /// Time of the next timeout or expiry of each transactional id. A timer may fire too early, but not too
     /// late.
     pub(crate) timers: TimerQueue<Arc<str>>,
-    /// Time at which the last transaction of each id times out, on the monotonic clock. Steps of the wall
-    /// clock do not move it.
+    /// Time at which the latest transaction of each id times out. It uses the monotonic clock, so that jumps
+    /// of the wall clock do not affect it.
     pub(crate) timeouts: HashMap<Arc<str>, Millis>,
     /// Markers of transactions that were prepared. The driver takes them when the record is durable.
     markers: Vec<Markers>,
@@ -107,7 +111,8 @@ impl Transactions {
         }
     }
 
-    /// Deletes up to an eighth of the ids, oldest first. Ids with an unfinished transaction stay.
+    /// Expires idle ids under memory pressure: up to an eighth of all ids, oldest first. Ids with an
+    /// unfinished transaction are kept.
     fn expire_oldest(&mut self, ctx: &Ctx<'_>) -> Decided {
         let is_idle = |it: &Transaction| {
             matches!(it.state, State::Empty | State::CompleteCommit | State::CompleteAbort)
@@ -118,7 +123,7 @@ impl Transactions {
         idle.sort_unstable();
         idle.truncate(self.by_id.len().div_ceil(8).min(MAX_EXPIRED));
         if !idle.is_empty() {
-            self.notes.push(format!("{} idle transactional ids expire early for lack of memory", idle.len()));
+            self.notes.push(format!("Low on memory: expiring {} idle transactional ids early", idle.len()));
         }
         let records = idle.into_iter().map(|(_, id)| Record::Tombstone { transactional_id: id.clone() });
         Decision { records: records.collect(), answers: Vec::new() }
@@ -255,7 +260,8 @@ impl Coordinator for Transactions {
     /// Does nothing, because `__transaction_state` has no transactional records.
     fn load_marker(&mut self, _: ProducerId, _: bool) {}
 
-    /// Writes the markers of all prepared transactions again. The previous coordinator may have written some.
+    /// Sends the markers of all prepared transactions again, because it is unknown which of them the previous
+    /// coordinator has written.
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> Decided {
         let mut transactions: Vec<_> = std::mem::take(&mut self.by_id).into_iter().collect();
         // Sorted, so that markers have the same order in every run of a simulation.
@@ -269,8 +275,8 @@ impl Coordinator for Transactions {
         Decision::nothing()
     }
 
-    /// The state has not changed yet, so only the answers fail. Changes that no client repeats are tried
-    /// again.
+    /// Handles a failed append. The state has not changed yet, so there is nothing to roll back and only the
+    /// responses become errors. A timer retries the changes that no client would retry.
     fn refused(&mut self, ctx: &mut Ctx<'_>, decision: Decided, error: ErrorCode) -> Decided {
         for record in &decision.records {
             let (Record::Transaction { transactional_id, .. } | Record::Tombstone { transactional_id }) =

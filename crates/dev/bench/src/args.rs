@@ -38,7 +38,7 @@ impl Args {
         if self.values.contains_key(key) { self.number(key) } else { Ok(default) }
     }
 
-    /// Returns the settings of a topic or of a client. Only their names contain dots.
+    /// Returns the topic or client settings, which are the arguments whose names contain a dot.
     pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
         let settings = self.values.iter().filter(|(key, _)| key.contains('.'));
         settings.map(|(key, value)| (key.as_str(), value.as_str()))
@@ -49,7 +49,7 @@ impl Args {
         self.values.get("ca").map(String::as_str)
     }
 
-    /// Returns the configuration of a client, with the shortest waits that librdkafka allows.
+    /// Returns a client configuration with the shortest backoffs that librdkafka allows.
     pub fn client(&self) -> Result<ClientConfig> {
         let mut config = ClientConfig::new();
         if let Some(ca) = self.ca() {

@@ -1,4 +1,5 @@
-//! The minimum cost of receiving and writing data. No broker on this machine can be faster.
+//! Measures the minimum cost of receiving data and writing it to a file, which is a lower bound for any
+//! broker on this machine.
 
 use std::{
     fs::{File, OpenOptions},
@@ -26,7 +27,8 @@ pub enum Way {
     Buffered,
     /// O_DIRECT from the receive buffer. No broker can do this, because record batches are not aligned.
     Direct,
-    /// Buffered writes to existing blocks of a file. A log only has new blocks.
+    /// Buffered writes that overwrite existing blocks of a file. A log, in contrast, always writes new
+    /// blocks.
     Over,
     /// As `Buffered`, with an fdatasync after each frame. This is the cost of acks=all with one frame at a
     /// time.
@@ -79,7 +81,7 @@ pub fn produce(way: Way, path: &Path) -> Result<f64> {
         Ok(())
     });
     let (mut stream, _) = listener.accept()?;
-    // Two buffers in turn, because a broker still writes one frame while the next arrives.
+    // Alternate between two buffers, because a broker is still writing one frame when the next arrives.
     let mut buffers = [vec![0u8; FRAME + PAGE], vec![0u8; FRAME + PAGE]];
     let before = thread_cpu();
     for n in 0..TOTAL / FRAME {
@@ -95,8 +97,8 @@ pub fn produce(way: Way, path: &Path) -> Result<f64> {
     Ok(used / (TOTAL as f64 / 1e9))
 }
 
-/// Measures round trips over loopback. Every millisecond, a request of 1 KiB gets an answer of 64 bytes.
-/// Returns p50 and p99 in ms.
+/// Measures the round-trip time over loopback by sending a 1 KiB request every millisecond, which gets a
+/// 64-byte response. Returns p50 and p99 in ms.
 pub fn round_trip() -> Result<(f64, f64)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut stream = TcpStream::connect(listener.local_addr()?)?;

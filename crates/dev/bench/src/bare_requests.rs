@@ -1,5 +1,5 @@
-//! The minimum cost of producing to many partitions with one request each. No broker on this machine can be
-//! faster.
+//! Measures the minimum cost of producing to many partitions with one request per partition, which is a lower
+//! bound for any broker on this machine.
 
 use std::{
     fs::{File, OpenOptions},
@@ -22,8 +22,9 @@ const ANSWER: [u8; 64] = [0; 64];
 /// Measures a thread that receives requests of `size` bytes over loopback. Returns the thread's CPU seconds
 /// per GB.
 ///
-/// The thread checks the CRC of each request, and appends the request to the next of `files` files. One write
-/// answers all requests that arrived together. The files are in `dir`, which is created and removed.
+/// The thread checks the CRC of each request and appends it to one of `files` files, round-robin. It responds
+/// to all requests that arrived together with a single write. The files are in `dir`, which this function
+/// creates and removes.
 pub fn produce(size: usize, files: usize, dir: &Path) -> Result<f64> {
     std::fs::create_dir(dir)?;
     let logs: Result<Vec<File>, _> = (0..files)

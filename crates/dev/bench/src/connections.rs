@@ -1,4 +1,4 @@
-//! Opens plain connections, with or without TLS.
+//! Opens raw connections to a broker, with or without TLS.
 
 use std::{
     io::{Read, Write},
@@ -20,7 +20,7 @@ pub trait Connection: Read + Write {}
 
 impl<T: Read + Write> Connection for T {}
 
-/// Connects to the same broker again and again.
+/// Opens any number of connections to one broker.
 pub struct Connector<'a> {
     broker: &'a str,
     tls: Option<Arc<ClientConfig>>,
@@ -40,7 +40,7 @@ impl<'a> Connector<'a> {
     }
 }
 
-/// Receives a response without its length.
+/// Reads a response and returns it without its length prefix.
 pub fn receive(connection: &mut dyn Connection) -> Result<Vec<u8>> {
     let mut length = [0; 4];
     connection.read_exact(&mut length)?;

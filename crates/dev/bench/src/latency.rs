@@ -1,5 +1,5 @@
-//! Sends records at a fixed rate. Measures the time from the scheduled send to the acknowledgement, and to
-//! the arrival at a consumer. Records go to the partitions in turn.
+//! Sends records to the partitions round-robin at a fixed rate, and measures the time from each scheduled
+//! send to the acknowledgement and to the record's arrival at a consumer.
 
 use std::{
     sync::{
@@ -23,7 +23,7 @@ use crate::{args::Args, partitions::wait_for_ack};
 /// Measures the time until each record is acknowledged.
 pub struct Acks {
     start: Instant,
-    /// The time to warm up both sides. Its records are not counted.
+    /// The warm-up period for client and broker. Records that are scheduled during it are not counted.
     warm_up: Duration,
     micros: Mutex<Histogram<u64>>,
 }
@@ -33,7 +33,7 @@ impl Acks {
         Self { start, warm_up, micros: Mutex::new(histogram()) }
     }
 
-    /// Returns the times of the records after the warm-up. Fails if fewer than `sent` were acknowledged.
+    /// Returns the latencies of the records after the warm-up. Fails if fewer than `sent` were acknowledged.
     pub fn all(&self, sent: u64) -> Result<Histogram<u64>> {
         let times = self.micros.lock().expect("no thread panics while it holds the lock").clone();
         let missing = sent.saturating_sub(times.len());

@@ -1,4 +1,4 @@
-//! Measures the limits of the machine. No broker can be faster.
+//! Measures the limits of the machine, which no broker can exceed.
 
 use std::{
     fs::OpenOptions,
@@ -41,16 +41,16 @@ pub fn run() -> Result<()> {
     let (p50, p99) = fdatasync(4096)?;
     println!("| fdatasync after 4 KiB appended: p50, p99 ms | {p50:.2}, {p99:.2} |");
     let (p50, p99) = bare::round_trip()?;
-    println!("| 1 KiB there, 64 B back, a millisecond apart: p50, p99 ms | {p50:.2}, {p99:.2} |");
+    println!("| round trip, 1 KiB request, 64 B response, every ms: p50, p99 ms | {p50:.2}, {p99:.2} |");
     for (name, way) in Way::ALL {
         let path = scratch()?.1;
         let used = bare::produce(way, &path);
         std::fs::remove_file(path)?;
-        // Some file systems do not support every way to write.
+        // Some file systems do not support every write mode.
         let used = used.map_or_else(|problem| problem.to_string(), |used| format!("{used:.2}"));
         println!("| receive 1 MiB, CRC, write {name}: CPU-s/GB | {used} |");
     }
-    // The sizes are no multiples of a page, like those of record batches.
+    // Like the sizes of real record batches, these are not multiples of the page size.
     for (name, size) in [("10 KB", 10_007), ("40 KB", 40_009)] {
         for files in [1, 100] {
             let used = bare_requests::produce(size, files, &scratch_dir())?;

@@ -1,8 +1,9 @@
-//! The client of `scripts/bench`, which is the same for every broker.
+//! The load generator of `scripts/bench`. The same client is used for every broker under test.
 //!
-//! Each command prints one line of JSON. Rates are in 10^6 payload bytes per second. Times are in
-//! milliseconds, unless their names say otherwise. Latencies begin when a record was *scheduled* to be sent.
-//! If a broker stalls, every delayed record therefore counts (no coordinated omission).
+//! Each command prints one line of JSON. Rates are in 10^6 payload bytes per second, and times are in
+//! milliseconds unless their names say otherwise. Latency is measured from the time at which a record was
+//! *scheduled* to be sent, so that every record delayed by a stalled broker is counted (no coordinated
+//! omission).
 
 mod args;
 mod bare;

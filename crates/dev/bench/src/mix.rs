@@ -1,6 +1,7 @@
-//! Sends compressed batches at a fixed rate, while three consumer groups read them. One group is late.
+//! Sends compressed batches at a fixed rate while three consumer groups read them, one of which deliberately
+//! lags behind.
 //!
-//! Each batch goes to the next partition. A line `{}` is printed when the warm-up ends.
+//! Batches go to the partitions round-robin. The line `{}` is printed when the warm-up ends.
 
 use std::{
     sync::{
@@ -24,13 +25,13 @@ use crate::{
     payloads::Payloads,
 };
 
-/// The longest wait for an assignment, and for the last records. Then the command fails.
+/// Timeout for getting an assignment and for receiving the last records, after which the command fails.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The id of this process. Earlier loads may have left records in the topic.
+/// The id of this process. It distinguishes our records from those that earlier runs left in the topic.
 static PROCESS: LazyLock<[u8; 4]> = LazyLock::new(|| std::process::id().to_be_bytes());
 
-/// The load, and the progress that its threads share.
+/// The parameters of the workload, and the progress that its threads share.
 struct Mix<'a> {
     topic: &'a str,
     size: usize,
@@ -78,13 +79,14 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Returns the only members of three groups, when they have their partitions. The last group is late.
+/// Creates one consumer in each of three groups, and waits until all have their partitions. The last one is
+/// the lagging consumer.
 fn join_groups(args: &Args) -> Result<[BaseConsumer; 3]> {
     let mut config = args.client()?;
     config.set("auto.offset.reset", "earliest").set("fetch.queue.backoff.ms", "10");
     let first: BaseConsumer = config.set("group.id", "first").create()?;
     let second: BaseConsumer = config.set("group.id", "second").create()?;
-    // With its usual queue of 64 MB, the late consumer would still fetch each record at once.
+    // With its usual 64 MB prefetch queue, the lagging consumer would still fetch each record immediately.
     config.set("queued.max.messages.kbytes", "1024").set("fetch.max.bytes", "1048576");
     let consumers = [first, second, config.set("group.id", "late").create()?];
     for consumer in &consumers {
@@ -101,7 +103,7 @@ fn join_groups(args: &Args) -> Result<[BaseConsumer; 3]> {
 }
 
 impl Mix<'_> {
-    /// Returns the time after the start at which the batch with this number is to be sent.
+    /// Returns when the batch with this number is due to be sent, relative to the start.
     fn scheduled(&self, batch: u64) -> Duration {
         Duration::from_nanos(batch * 1_000_000_000 / self.rate)
     }
@@ -116,7 +118,7 @@ impl Mix<'_> {
         }
     }
 
-    /// Sends all batches, and returns the times until their records were acknowledged.
+    /// Sends all batches, and returns the acknowledgement latencies of their records.
     fn write(&self, args: &Args) -> Result<Histogram<u64>> {
         let mut config = args.client()?;
         config
@@ -147,8 +149,8 @@ impl Mix<'_> {
         producer.context().all((self.batches - unmeasured) * self.batch)
     }
 
-    /// Reads all records, and returns the times until they arrived. A late consumer stays behind the producer
-    /// by this time, until the producer ends.
+    /// Reads all records, and returns their end-to-end latencies. If `late` is set, the consumer lags behind
+    /// the producer by that duration until the producer has finished.
     fn read(&self, consumer: &BaseConsumer, late: Option<Duration>) -> Result<Histogram<u64>> {
         let mut arrivals = histogram();
         let mut seen = 0;
@@ -159,8 +161,11 @@ impl Mix<'_> {
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }
-            ensure!(self.start.elapsed() < self.scheduled(self.batches) + PATIENCE, "a group misses records");
-            // A commit of offsets also ends a poll.
+            ensure!(
+                self.start.elapsed() < self.scheduled(self.batches) + PATIENCE,
+                "a consumer group did not receive all records in time"
+            );
+            // An offset commit also makes `poll` return, without a record.
             let Some(message) = consumer.poll(Duration::from_secs(1)).transpose()? else { continue };
             let Some(batch) = message.key().and_then(batch_of) else { continue };
             let meant = self.scheduled(batch);

@@ -17,7 +17,7 @@ use rdkafka::{
 
 use crate::args::Args;
 
-/// The maximum time to wait. After a kill, Kafka needs minutes for ten thousand partitions.
+/// The timeout is this long because Kafka needs minutes to recover ten thousand partitions after a kill.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub fn run(args: &Args) -> Result<()> {
@@ -83,8 +83,8 @@ impl ProducerContext for Acked {
 /// Waits until the partition has acknowledged a record with acks=all. Creates the topic if necessary.
 pub fn wait_for_ack(args: &Args, topic: &str, partition: i32) -> Result<()> {
     let until = Instant::now() + TIMEOUT;
-    // librdkafka waits long after a failed connection. The producer is therefore created only when a broker
-    // accepts connections.
+    // librdkafka backs off for a long time after a failed connection attempt, so the producer is not created
+    // until a broker accepts connections.
     let brokers = args.text("brokers")?;
     while !brokers.split(',').any(|broker| TcpStream::connect(broker).is_ok()) {
         if Instant::now() > until {

@@ -1,20 +1,21 @@
-//! The values of records.
+//! Generates record values.
 
 use crate::produce::mixed;
 
-/// Size in bytes of the data from which varied values are cut. Batches are smaller, so none repeats a value.
+/// Size in bytes of the buffer from which varied values are sliced. It is larger than any batch, so no batch
+/// contains a value twice.
 const VARIED: usize = 4 << 20;
-/// Varied data has this many random bytes, and then as many known ones.
+/// Varied data alternates between this many random bytes and this many predictable ones.
 const RUN: usize = 32;
 
-/// An endless sequence of values with one size.
+/// An endless sequence of values of the same size.
 pub struct Payloads {
     data: Vec<u8>,
     size: usize,
 }
 
 impl Payloads {
-    /// Returns one value again and again.
+    /// Returns a sequence that repeats a single value.
     pub fn equal(size: usize) -> Self {
         Self { data: (0..size).map(|i| (i * 31 % 251) as u8).collect(), size }
     }

@@ -92,7 +92,7 @@ fn run_producer(args: &Args, size: usize, count: u64) -> Result<u64> {
     Ok(context.failed.load(Ordering::Relaxed))
 }
 
-/// Returns a number that looks random, and is the same for the same `i`.
+/// Hashes `i` to a pseudorandom number.
 pub fn mixed(i: u64) -> u64 {
     let mixed = u128::from(i ^ 0x9E37_79B9_7F4A_7C15) * 0xD134_2543_DE82_EF95_9E37_79B9_7F4A_7C15;
     (mixed >> 64) as u64 ^ mixed as u64

@@ -10,7 +10,7 @@ use crate::{
     connections::{self, Connector},
 };
 
-/// Number of requests that are sent together. The next ones follow after all responses.
+/// Number of pipelined requests. The next ones are sent once all their responses have arrived.
 const TOGETHER: usize = 5;
 const VALUE: usize = 100;
 
@@ -25,8 +25,8 @@ pub fn run(args: &Args) -> Result<()> {
         connection.write_all(&together)?;
         for _ in 0..TOGETHER {
             let response = connections::receive(&mut *connection)?;
-            // Behind the correlation id, the number of topics, the name, the number of partitions, and the
-            // index.
+            // The error code follows the correlation id, the topic count, the topic name, the partition count
+            // and the partition index.
             let code = response.get(18 + topic.len()..20 + topic.len());
             ensure!(code == Some(&[0, 0]), "the broker has refused a record: {response:?}");
         }
@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Returns a Produce request of version 3 for partition 0, with its length.
+/// Returns a Produce v3 request for partition 0, including its length prefix.
 fn request(topic: &str) -> Result<Vec<u8>> {
     let records = batch()?;
     let mut body = Vec::new();

@@ -1,5 +1,5 @@
-//! The minimum cost of TLS: a thread that only encrypts or decrypts, without sockets. No broker with this
-//! library can be faster.
+//! Measures the minimum cost of TLS with a thread that only encrypts or decrypts, without sockets. This is a
+//! lower bound for any broker that uses the same library.
 
 use std::{hint::black_box, io::Write, sync::Arc, time::Duration};
 
@@ -29,8 +29,8 @@ pub fn client(ca: &str) -> Result<Arc<ClientConfig>> {
     Ok(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Measures the CPU seconds per GB that a server needs at least. `certificate` is a PEM file with its private
-/// key.
+/// Measures the minimum CPU seconds per GB that a server needs. The `certificate` argument names a PEM file
+/// that contains the certificate and its private key.
 #[expect(deprecated, reason = "the broker uses ring, too")]
 pub fn run(args: &Args) -> Result<()> {
     let store = args.text("certificate")?;
@@ -103,8 +103,8 @@ fn send(client: &mut ClientConnection, to_server: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Passes records to the server and removes them from `input`. Calls `data` for each payload, and appends
-/// messages of TLS itself to `output`.
+/// Passes TLS records to the server and removes them from `input`. Calls `data` for each payload, and appends
+/// the server's TLS protocol messages to `output`.
 fn receive(
     server: &mut UnbufferedServerConnection,
     input: &mut Vec<u8>,

@@ -1,4 +1,5 @@
-//! Creates many transactional ids over one connection. A client for each would need too many threads.
+//! Creates many transactional ids over one connection, because a separate client for each id would need too
+//! many threads.
 
 use std::{
     io::{Read, Write},
@@ -12,8 +13,8 @@ use crate::args::Args;
 
 const INIT_PRODUCER_ID: [u8; 2] = [0, 22];
 const LIST_TRANSACTIONS: [u8; 2] = [0, 66];
-/// Pause before a request is repeated. The broker refuses requests while it loads the transactional ids or
-/// fetches producer ids.
+/// Backoff before a retry. The broker rejects requests while it loads the transactional ids or fetches
+/// producer ids.
 const RETRY: Duration = Duration::from_millis(1);
 
 /// Creates `count` ids. Then prints the time that the broker needs to list all of them.
@@ -29,15 +30,15 @@ pub fn run(args: &Args) -> Result<()> {
         repeat(&mut broker, INIT_PRODUCER_ID, &body, 8)?;
     }
     let started = Instant::now();
-    // Version 0: the end of the header, and no filters. The response has one more byte before the throttle
-    // time.
+    // Version 0: the header's empty tagged fields, and no filters. The response header also has tagged
+    // fields, which add one byte before the throttle time.
     repeat(&mut broker, LIST_TRANSACTIONS, &[0, 1, 1, 0], 9)?;
     println!("{{\"listed_ms\": {:.1}}}", started.elapsed().as_secs_f64() * 1e3);
     Ok(())
 }
 
-/// Repeats a request of version 0 until its response has no error. `error_at` is the position of the error
-/// code.
+/// Retries a version 0 request until it succeeds. `error_at` is the position of the error code in the
+/// response.
 fn repeat(broker: &mut TcpStream, api: [u8; 2], body: &[u8], error_at: usize) -> Result<()> {
     let header = *b"\0\0\0\0\0\x01\0\x05bench";
     let mut request = u32::try_from(api.len() + header.len() + body.len())?.to_be_bytes().to_vec();

@@ -1,4 +1,4 @@
-//! Commits one transaction after the other. Measures each from its begin to the end of its commit.
+//! Runs transactions one after another, and measures each from its beginning until its commit completes.
 
 use std::{
     sync::mpsc::{Sender, channel},
@@ -58,7 +58,7 @@ pub fn run(args: &Args) -> Result<()> {
         for _ in 0..records {
             ensure!(acked.recv()?, "a record was not acknowledged");
         }
-        // The client's commit sleeps for 100 ms if it sees a record that is not completely delivered.
+        // Wait here, because librdkafka's commit sleeps for 100 ms if a record still counts as in flight.
         while producer.in_flight_count() > 0 {
             std::thread::yield_now();
         }

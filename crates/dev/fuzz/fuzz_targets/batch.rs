@@ -1,6 +1,6 @@
-//! Fuzzes the validation of record batches. The first byte chooses the rules, and which parts are corrected
-//! first: length, checksum, compression. The rest is a batch. If it passes validation, all its records must
-//! be readable.
+//! Fuzzes the validation of record batches. The first byte selects the validation rules and how the input is
+//! fixed up beforehand (length, checksum, compression), and the rest is the batch. If a batch passes
+//! validation, all its records must be readable.
 
 #![no_main]
 
@@ -31,8 +31,9 @@ fuzz_target!(|data: &[u8]| {
     check(&bytes, &rules);
 });
 
-/// Corrects the input, because hardly any random batch has a valid checksum. Bits 0 to 2 choose a codec that
-/// compresses the payload first. Records after the decompression are then tested, too.
+/// Fixes up the input, because a random batch almost never has a valid checksum. Bits 0 to 2 of `choice`
+/// select a codec with which the payload is compressed first, so that the fuzzer also reaches the code that
+/// parses decompressed records.
 fn put_right(choice: u8, batch: &[u8]) -> Bytes {
     let mut bytes = batch.to_vec();
     if bytes.len() < BatchHeader::LEN || choice & 0x80 != 0 {

@@ -1,11 +1,13 @@
-//! Fuzzes the verifier of certificates. A changed chain must never be accepted.
+//! Fuzzes certificate verification. A certificate chain that has been tampered with must never be accepted.
 //!
-//! The first byte chooses a prepared chain. Each further six bytes are a change. Most changes work on the
-//! elements of DER and correct the lengths around them, so that they pass the parsers.
+//! The first byte selects a prepared chain, and each following group of six bytes describes one mutation.
+//! Most mutations change a DER element and then fix the lengths of the enclosing elements, so that the result
+//! still parses.
 //!
-//! A peer may send unused certificates, with any content. So a chain may be accepted only if its first
-//! certificate is unchanged, and if its unchanged certificates alone are accepted, too. ECDSA has a second
-//! valid signature, but no change here computes it.
+//! Because a peer may send unused certificates with arbitrary content, not every mutated chain has to be
+//! rejected. It may be accepted only if its first certificate is unchanged, and if its unchanged certificates
+//! are also accepted on their own. (Every ECDSA signature has a second valid form, but no mutation here
+//! computes it.)
 
 #![no_main]
 
@@ -24,7 +26,7 @@ use rustls::{
     server::danger::ClientCertVerifier,
 };
 
-/// Maximum number of changes. Further ones are ignored.
+/// Maximum number of mutations. Further ones are ignored.
 const MAX_CHANGES: usize = 8;
 
 type Chain = Vec<Vec<u8>>;
@@ -75,7 +77,7 @@ fn accepts(chain: &[Vec<u8>]) -> [bool; 3] {
     [client(0), client(1), PREPARED.nodes.verify_server_cert(own, others, &host, &[], now).is_ok()]
 }
 
-/// Returns the first element of DER, its content, and the rest.
+/// Splits off the first DER element. Returns the element, its content, and the remaining bytes.
 fn split(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (head, length) = match *bytes {
         [_, length @ 0..=0x7f, ..] => (2, usize::from(length)),
@@ -96,7 +98,8 @@ fn join(tag: u8, content: &[u8]) -> Vec<u8> {
     [&head[..], content].concat()
 }
 
-/// Returns all elements with their contents, at every depth. Extensions are elements inside strings of bytes.
+/// Returns all elements with their contents, at every depth. It also descends into octet strings, because
+/// those contain the extensions.
 fn elements(mut bytes: &[u8]) -> Vec<(&[u8], &[u8])> {
     let mut all = Vec::new();
     while let Some((element, content, rest)) = split(bytes) {

@@ -1,5 +1,6 @@
-//! Fuzzes what a mirror reads. The first byte chooses between its settings and the records of its source.
-//! Accepted batches must be in order, and the producers of a partition must be able to store them.
+//! Fuzzes the inputs of a mirror. The first byte selects either its settings or the records fetched from the
+//! source cluster. Accepted batches must be in order, and a partition's producer table must be able to record
+//! them.
 
 #![no_main]
 
@@ -12,7 +13,7 @@ use ottla_replica_core::CopiedLog;
 use ottla_storage_core::{BatchInfo, EpochEnd, ProducerTable, TransactionEnd};
 use ottla_types::Millis;
 
-/// The bytes of a batch that have its checksum, which covers all later ones.
+/// The position of the checksum in a batch. The checksum covers all bytes after it.
 const CRC: std::ops::Range<usize> = 17..21;
 
 fuzz_target!(|data: &[u8]| {

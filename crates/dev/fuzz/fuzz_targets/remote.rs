@@ -1,5 +1,6 @@
-//! Fuzzes the formats of tiered storage. The first byte chooses what the rest replaces: a record, or one of
-//! the objects of a plain or a compressed segment. The segment is then read as a broker reads it.
+//! Fuzzes the formats of tiered storage. The first byte selects how the rest is used: as a remote log
+//! metadata record, or in place of one of the objects of an uncompressed or compressed segment. The segment
+//! is then read in the same way as a broker reads it.
 
 #![no_main]
 

@@ -1,8 +1,9 @@
 //! Fuzzes request and response bodies. The first two bytes choose the API and the version, the rest is a
 //! body.
 //!
-//! The guard refuses the body, or the decoder accepts it. The message must be the same after it is encoded
-//! and decoded again. `-malloc_limit_mb` limits the memory of the decoder.
+//! Every body must either be rejected by the guard, which checks a message's structure before it is decoded,
+//! or be accepted by the decoder. A decoded message must stay the same when it is encoded and decoded again.
+//! `-malloc_limit_mb` limits the memory of the decoder.
 
 #![no_main]
 
@@ -35,8 +36,8 @@ fn unless_guarded<T>(decoded: Result<T, DecodeError>) -> Option<T> {
 
 /// Encodes and decodes a message again, and checks that the bytes stay the same.
 fn again<T: Encodable + Debug>(version: i16, message: &T, decode: impl Fn(&mut Bytes) -> Option<T>) {
-    // kafka-protocol stores unknown tags from 2^31 on as negative numbers. It counts them, but does not write
-    // them. No code sends such messages on, so they are skipped here.
+    // kafka-protocol stores unknown tags of 2^31 and above as negative numbers, and then counts them but does
+    // not write them. No code forwards such messages, so they are skipped here.
     if format!("{message:?}").contains("tagged_fields: {-") {
         return;
     }

@@ -1,7 +1,8 @@
-//! Fuzzes the authentication of a connection. The input is a list of steps: a byte for the kind, a byte for
-//! the length, and as many bytes. Nobody but `ann` may succeed. If the first byte is 255, the rest has two
-//! messages of a false server. If it is 254, the rest has the header and the claims of an OAuth token, and a
-//! provider's keys. Zero bytes separate them.
+//! Fuzzes the SASL authentication of a connection. No user other than `ann` may be authenticated.
+//!
+//! The input is normally a list of steps, each of which consists of a kind byte, a length byte, and that many
+//! bytes. If the first byte is 255, the rest is two messages from an impostor server. If it is 254, the rest
+//! is the header and the claims of an OAuth token and an identity provider's keys, separated by zero bytes.
 
 #![no_main]
 
@@ -41,7 +42,7 @@ const KEYS: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"k",
 /// The only OAuth token that this key has signed. It is for `ann`, and expires 1000 seconds after the start.
 const SIGNED: &str = "eyJhbGciOiJFUzI1NiIsImtpZCI6ImsifQ.eyJzdWIiOiJhbm4iLCJpc3MiOiJtZSIsImF1ZCI6ImthZmthIiwiaWF0IjoxLCJle\
     HAiOjIwMDB9.WDC1PnlapirJdP59v_Cqq6gwBlBBrbT3pAGDacCyj49155duFHVxXuwgi59mALcqW5xD2vGaomu8IT-qqPaFcA";
-/// Sessions end after ten seconds, so that clients may authenticate again. The listener OPEN accepts unsigned
+/// Sessions expire after ten seconds, so that clients can reauthenticate. The listener OPEN accepts unsigned
 /// tokens.
 const SETTINGS: &str = r#"
 node.id=1
@@ -63,8 +64,8 @@ sasl.oauthbearer.expected.audience=kafka
 listener.name.open.sasl.enabled.mechanisms=OAUTHBEARER
 listener.name.open.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;
 "#;
-/// Mechanisms of the logins of `ann`: three with her password, one with her delegation token, one with her
-/// OAuth token.
+/// The mechanisms with which `ann` authenticates: three with her password, one with her delegation token, and
+/// one with her OAuth token.
 const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "SCRAM-SHA-256", "OAUTHBEARER"];
 
 /// The rules of the listeners, and the credentials of `ann`.
@@ -97,7 +98,7 @@ fn key_sets(text: &[u8]) -> Option<KeySets> {
     Some(KeySets::from([(KEYS_URL.to_owned(), Arc::new(KeySet::parse(text).ok()?))]))
 }
 
-/// Returns our own client and its first token. `login` is a position in [`MECHANISMS`].
+/// Returns Ottla's own SASL client and its first token. `login` is an index into [`MECHANISMS`].
 fn client(login: usize) -> (Client, Vec<u8>) {
     let mechanism = SaslMechanism::named(MECHANISMS[login]).expect("known");
     let login = match login {
@@ -164,7 +165,7 @@ fuzz_target!(|data: &[u8]| {
                 continue;
             }
             4 => {
-                // The bytes of the step change the token of our own client.
+                // The step's bytes are an XOR mask for our own client's next token.
                 let Some((_, next)) = &own else { continue };
                 token = next.clone();
                 is_own = true;
@@ -188,8 +189,8 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// Our own client gets the messages of a server that does not know the credential. The client must not be
-/// satisfied.
+/// Sends our own client the messages of a server that does not know the credential. The client must not
+/// complete the authentication.
 fn deceive(messages: &[u8]) {
     let (first, last) = messages.split_at(messages.len() / 2);
     let (mut client, _) = client(1);
@@ -198,7 +199,8 @@ fn deceive(messages: &[u8]) {
     }
 }
 
-/// Sends OAuth tokens with any header and claims. Only the listener OPEN may accept another user than `ann`.
+/// Sends OAuth tokens with arbitrary headers and claims. Only the listener OPEN may accept a user other than
+/// `ann`.
 fn forge(parts: &[u8]) {
     let mut parts = parts.split(|byte| *byte == 0);
     let [header, claims] = [(); 2].map(|()| BASE64_URL_SAFE_NO_PAD.encode(parts.next().unwrap_or_default()));

@@ -1,8 +1,12 @@
 //! Fuzzes the schema registry. The first byte chooses a format, or the API.
 //!
-//! A format gets three parts with zero bytes between them: a schema, its reference, and a payload.
-//! The API gets lines: `METHOD PATH BODY` is a request, and `RECORD KEY VALUE` a record of another registry.
-//! `PRODUCE HEADER VALUE` checks a record against the schemas so far. Both parts are hexadecimal.
+//! The input for a format is a schema, a schema that it references, and a payload, separated by zero bytes.
+//! The input for the API consists of lines:
+//!
+//! - `METHOD PATH BODY` is a request.
+//! - `RECORD KEY VALUE` is a record that another registry has written.
+//! - `PRODUCE HEADER VALUE` validates a record against the schemas registered so far. Both arguments are
+//!   hexadecimal.
 
 #![no_main]
 
@@ -17,7 +21,7 @@ use ottla_schemas_core::{
     AllRights, Decision, Freshness, Notes, Registry, Request, Settings, State, Validation,
 };
 
-/// Maximum appends of one request. More mean that the request never ends.
+/// Maximum number of appends for one request. A request that needs more is assumed to loop forever.
 const MAX_APPENDS: usize = 100;
 
 fuzz_target!(|data: &[u8]| {
@@ -85,13 +89,14 @@ fn api(lines: &str) {
     }
 }
 
-/// Returns the bytes of a hexadecimal text. Other characters count, too.
+/// Decodes a hexadecimal string. Characters that are not hex digits are mapped to digits instead of being
+/// rejected.
 fn bytes(text: &str) -> Vec<u8> {
     let digit = |byte: &u8| (byte & 15) + if *byte > b'9' { 9 } else { 0 };
     text.as_bytes().chunks(2).map(|pair| pair.iter().fold(0, |sum: u8, it| sum << 4 | digit(it))).collect()
 }
 
-/// Checks a record of the topic `a` twice in one batch. The remembered verdict must equal the first one.
+/// Validates the same record of topic `a` twice in one batch. The cached result must equal the first one.
 fn produce(registry: &Registry, header: &[u8], value: &[u8]) {
     let headers =
         Vec::from_iter((!header.is_empty()).then_some(Header { key: VALUE_HEADER, value: Some(header) }));
@@ -115,7 +120,8 @@ fn produce(registry: &Registry, header: &[u8], value: &[u8]) {
     }
 }
 
-/// Decides a request, and applies its records. True if the request is answered.
+/// Runs one step of a request and applies the resulting records. Returns true once the request has a
+/// response.
 fn step(registry: &Registry, request: &Request, notes: &mut Notes) -> bool {
     let Decision::Append(append) = registry.decide(request, &AllRights, notes) else { return true };
     assert!(request.may_write());

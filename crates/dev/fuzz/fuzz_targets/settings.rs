@@ -1,5 +1,5 @@
-//! Fuzzes texts and names that decide who a client is. The first byte chooses the kind: login modules, login
-//! files, rules for names, or certificates.
+//! Fuzzes the settings and names that determine a client's identity. The first byte selects the kind of
+//! input: JAAS login modules, JAAS files, principal mapping rules, or certificates.
 
 #![no_main]
 

@@ -1,5 +1,6 @@
-//! Fuzzes key stores, trust stores and revocation lists. The first byte chooses the format: a PEM text, or a
-//! file that is PEM, PKCS12 or JKS. The password is `secret`. From 128 on, the file has revocation lists.
+//! Fuzzes key stores, trust stores and revocation lists. The first byte selects the format: inline PEM text,
+//! or a PEM, PKCS12 or JKS file with the password `secret`. If the first byte is 128 or more, the file
+//! contains revocation lists.
 
 #![no_main]
 

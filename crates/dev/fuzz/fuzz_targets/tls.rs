@@ -1,6 +1,6 @@
-//! Fuzzes TLS connections. If the first byte is odd, the rest arrives instead of a handshake. If it is even,
-//! the rest has changes of a correct conversation: positions of two bytes, and masks. The server must never
-//! decrypt other data than the client's.
+//! Fuzzes TLS connections. If the first byte is odd, the server receives the rest in place of a handshake. If
+//! it is even, the rest describes how to corrupt a valid conversation, as a list of two-byte positions, each
+//! followed by a mask. The server must never decrypt any data that the client did not send.
 
 #![no_main]
 

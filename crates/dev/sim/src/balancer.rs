@@ -1,7 +1,8 @@
-//! The continuous balancer: the real [`Continuous`], as a client on the running broker with the lowest id.
+//! Runs the real [`Continuous`] balancer as a client on the active broker with the lowest id.
 //!
-//! Simulates `ottla-balancer-manager`. Each broker decides by its own metadata whether it is the host. So two
-//! balancers run while metadata is stale. Throttles are set and removed, but slow no fetch.
+//! Simulates `ottla-balancer-manager`. Each broker decides from its own metadata whether it hosts the
+//! balancer, so two balancers can run while metadata is stale. Throttles are set and removed, but do not slow
+//! down any fetch.
 
 mod requests;
 mod survey;
@@ -25,7 +26,8 @@ use survey::Survey;
 /// `ottla.balance.interval.ms`.
 pub(crate) const INTERVAL_MS: i64 = 100;
 
-/// Some restarts take longer than the timeout, so brokers come back after they were given up.
+/// Some restarts take longer than the broker timeout, so brokers can return after the balancer has declared
+/// them lost.
 const POLICY: Policy = Policy {
     enabled: true,
     interval_ms: INTERVAL_MS,
@@ -35,17 +37,17 @@ const POLICY: Policy = Policy {
     limits: Limits { throttle: Some(50 << 20), moves_per_broker: 2 },
 };
 
-/// The thing that the balancer waits for.
+/// What the balancer is waiting for.
 enum Phase {
     /// The end of an interval.
     Resting,
     /// The controller's reassignments, before the metadata is read.
     Listing,
-    /// The same, after the metadata was read.
+    /// The controller's reassignments again, after the metadata was read.
     ListingAgain(Survey),
     /// The brokers' logs and settings.
     Describing(Survey),
-    /// The answer to a command. The others follow it.
+    /// The response to a command. Holds the commands that remain to be sent.
     Sending(VecDeque<Command>),
 }
 
@@ -54,22 +56,22 @@ pub(crate) struct Balancer {
     phase: Phase,
     /// The id of the outstanding requests.
     asked: Option<u64>,
-    /// The end of the phase, unless answers end it earlier.
+    /// When the phase times out, unless responses end it earlier.
     pub(crate) deadline: Millis,
 }
 
-/// True if this broker runs the balancer, by its own metadata.
+/// True if this broker hosts the balancer according to its own metadata.
 pub(crate) fn is_host(broker: &Broker) -> bool {
     broker.image.brokers.values().find(|it| it.is_active()).is_some_and(|lowest| lowest.id == broker.id)
 }
 
 impl Balancer {
-    /// Starts without any memory.
+    /// Creates a balancer that has no state from earlier steps.
     pub(crate) fn new(now: Millis) -> Self {
         Self { rules: Continuous::default(), phase: Phase::Resting, asked: None, deadline: now }
     }
 
-    /// True if the message answers an outstanding request.
+    /// True if the message is the response to an outstanding request.
     pub(crate) fn awaits(&self, message: &Message) -> bool {
         matches!(
             message,
@@ -78,7 +80,7 @@ impl Balancer {
         )
     }
 
-    /// Takes an answer that it [`awaits`](Self::awaits).
+    /// Handles a response that the balancer [`awaits`](Self::awaits).
     pub(crate) fn answered(&mut self, env: &mut Env<'_>, host: &Broker, from: Addr, message: Message) {
         match (std::mem::replace(&mut self.phase, Phase::Resting), message) {
             (Phase::Listing, Message::MetadataIs { image, .. }) => {
@@ -105,7 +107,7 @@ impl Balancer {
         }
     }
 
-    /// Ends a phase whose time is over.
+    /// Ends the current phase if its deadline has passed.
     pub(crate) fn on_time(&mut self, env: &mut Env<'_>, host: &Broker) {
         if env.now < self.deadline {
             return;
@@ -136,14 +138,15 @@ impl Balancer {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.offline = false);
         }
         let defaults = host.image.configs.broker_default();
-        // The last broker of a rack may leave, so the operator allows fewer racks in every other second.
+        // The last broker of a rack may leave, so the operator relaxes the rack constraint every other
+        // second.
         let policy = Policy { keeps_racks: env.now.0 / 1000 % 2 == 0, ..POLICY };
         let Report { mut actions, outages, progress, problems, .. } =
             self.rules.step(&cluster, &policy, &Outages::read(defaults, env.wall), env.now);
         if let Some(starts) = outages {
             let write = Outages::write(defaults, &starts).expect("one version");
             let command = Box::new(Command::IncrementalAlterConfigs(state_request(&[write])));
-            // No move waits for the answer.
+            // Reassignments do not wait for the response to this write.
             let id = env.id();
             env.send(host.hint, Message::Command { id, command });
         }
@@ -164,7 +167,7 @@ impl Balancer {
         self.send(env, host, commands);
     }
 
-    /// Sends the first command, or rests if there is none.
+    /// Sends the first command, or pauses until the next interval if there is none.
     fn send(&mut self, env: &mut Env<'_>, host: &Broker, mut commands: VecDeque<Command>) {
         let Some(command) = commands.pop_front() else { return self.rest(env) };
         let id = self.wait(env, Phase::Sending(commands));

@@ -11,33 +11,33 @@ use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use crate::{env::Env, log::Log, quorum::QuorumDisk, rng::Rng};
 
-/// The records that a fault has taken from a disk. Records behind a missing one count, because the replica
-/// must fetch them again.
+/// The records that a failure has removed from a disk. Records after a missing one are included, because the
+/// replica must fetch them again.
 pub(crate) type Destroyed = Vec<(TopicPartitionId, Range<Offset>)>;
 
 /// Everything that a node keeps while it is off.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) logs: BTreeMap<TopicPartitionId, Log>,
-    /// The topic of each log directory, as in its `partition.metadata`. Directories are named by topic name
+    /// The topic id in each partition directory's `partition.metadata`. Directories are named by topic name
     /// and partition.
     names: BTreeMap<(Arc<str>, i32), TopicId>,
-    /// The log dir of each log: 0 or 1.
+    /// The log directory of each log: 0 or 1.
     pub(crate) dirs: BTreeMap<TopicPartitionId, usize>,
-    /// The log dir that is offline until the next start.
+    /// The log directory that is offline until the next restart.
     pub(crate) failed_dir: Option<usize>,
     /// The broker epoch that the last clean shutdown wrote.
     pub(crate) clean: Option<i64>,
     pub(crate) quorum: QuorumDisk,
-    /// The partitions whose logs were on the previous disk, and have no successor yet.
+    /// The partitions whose logs were on the previous disk and have not been created again yet.
     replaced: BTreeSet<TopicPartitionId>,
 }
 
 impl Disk {
     /// Returns the log of a partition. Creates the log if the disk has none, like `Hosting::create`.
     ///
-    /// A log in the same directory may belong to a deleted topic with the same name. Such a log is removed.
-    /// With the planted fault `by_name`, the old log is used.
+    /// If the partition's directory contains the log of a deleted topic with the same name, that log is
+    /// removed. With the injected bug `by_name`, it is reused instead.
     pub(crate) fn claim(&mut self, topic: &Arc<str>, tp: TopicPartitionId, by_name: bool) -> &mut Log {
         let before = self.names.insert((Arc::clone(topic), tp.partition), tp.topic);
         let older = before.filter(|id| *id != tp.topic).map(|topic| TopicPartitionId { topic, ..tp });
@@ -59,7 +59,7 @@ impl Disk {
         self.names.retain(|(_, partition), topic| (*topic, *partition) != (tp.topic, tp.partition));
     }
 
-    /// Cuts the power.
+    /// Simulates a power failure.
     pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> Destroyed {
         self.clean = None;
         self.quorum.power_cut();
@@ -76,7 +76,8 @@ impl Disk {
         self.destroy(|log| if rng.permille(400) { log.lose_files(rng) } else { None })
     }
 
-    /// Replaces the disk with an empty one. That also destroys the old logs of unfinished refills.
+    /// Replaces the disk with an empty one, which also destroys the old logs that unfinished resyncs have
+    /// kept.
     pub(crate) fn replace(&mut self) -> Destroyed {
         let quorum = self.quorum.successor();
         let replaced = self.logs.keys().chain(&self.replaced).copied().collect();
@@ -84,17 +85,17 @@ impl Disk {
         old.logs.iter().map(|(tp, log)| (*tp, 0..log.stored_end())).collect()
     }
 
-    /// Applies a fault to each log. The fault returns the first offset that it has destroyed.
+    /// Applies `fault` to each log. It returns the first offset that it has destroyed.
     fn destroy(&mut self, mut fault: impl FnMut(&mut Log) -> Option<Offset>) -> Destroyed {
         self.logs.iter_mut().filter_map(|(tp, log)| Some((*tp, fault(log)?..log.files().end()))).collect()
     }
 
-    /// True if the log of this partition is in the failed log dir.
+    /// True if the log of this partition is in the failed log directory.
     pub(crate) fn is_offline(&self, tp: TopicPartitionId) -> bool {
         self.failed_dir.is_some_and(|failed| self.dirs.get(&tp) == Some(&failed))
     }
 
-    /// Recovers all logs at a start. Returns the broker epoch of the last process if it stopped cleanly, and
+    /// Recovers all logs at startup. Returns the broker epoch of the last process if it shut down cleanly and
     /// no log has lost records since.
     pub(crate) fn recover(&mut self, env: &mut Env<'_>) -> Option<i64> {
         self.failed_dir = None;
@@ -106,7 +107,7 @@ impl Disk {
         if self.logs.values().all(|log| log.loss.is_none()) { clean } else { None }
     }
 
-    /// Stops cleanly: everything is synced, and the broker epoch is written.
+    /// Performs a clean shutdown: syncs everything, and writes the broker epoch.
     pub(crate) fn close(&mut self, broker_epoch: i64) {
         for log in self.logs.values_mut() {
             log.sync_to(log.end());

@@ -22,7 +22,7 @@ use crate::{
 /// The address of a node or a client.
 pub(crate) type Addr = i32;
 
-/// A request with which the operator gives up a promise.
+/// An operator request that waives a durability guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Risk {
     UncleanElection,
@@ -33,9 +33,9 @@ pub(crate) enum Risk {
 /// An event that the checks or the trace need to know.
 #[derive(Clone, Debug)]
 pub(crate) enum Note {
-    /// A broker whose disk answers sends a heartbeat with these reports.
+    /// A broker whose disk is not hung sends a heartbeat with reports on these logs.
     Reports(Vec<(TopicPartitionId, LeaderEpoch)>),
-    /// A controller has received the report about a log without a leader in `epoch`.
+    /// A controller has received a broker's report on its log of a partition that is leaderless in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
     /// This broker starts to lead in this epoch.
     Led { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset, has_lost_start: bool },
@@ -43,11 +43,12 @@ pub(crate) enum Note {
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
     /// A follower in `epoch` removed these records from its disk.
     Truncated { tp: TopicPartitionId, epoch: LeaderEpoch, removed: Vec<(Offset, Entry)> },
-    /// A damaged replica got a copy of a batch.
+    /// A corrupt replica received a copy of a batch.
     Repairs { copied: Copied },
-    /// A damaged replica gave up all its records.
+    /// A corrupt replica discarded all its records in order to resync.
     StartedOver { tp: TopicPartitionId },
-    /// A salvage has filled these gaps, and has left this log. It knew the outcomes before `known_end`.
+    /// A salvage has filled `gaps`, which resulted in `log`. It knew the outcomes of the transactions before
+    /// `known_end`.
     Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>>, known_end: Offset },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
@@ -57,7 +58,8 @@ pub(crate) enum Note {
     Active { term: LeaderEpoch },
     /// The leader of `epoch` acknowledges all records before `end` with acks=all.
     Acknowledges { tp: TopicPartitionId, epoch: LeaderEpoch, end: Offset },
-    /// A leader takes `sent` for a retry of its batch at `offset`. Its log has `stored` there.
+    /// A leader treats `sent` as a duplicate of its batch at `offset`. `stored` is what its log really
+    /// contains there.
     Duplicate { tp: TopicPartitionId, offset: Offset, sent: BatchInfo, stored: Option<BatchInfo> },
     /// A replica deletes the records before `to`, by retention or on request.
     Deletes { tp: TopicPartitionId, epoch: LeaderEpoch, to: Offset },
@@ -73,9 +75,9 @@ pub(crate) enum Note {
     Assigned { group: Arc<str>, generation: i32, member: Arc<str>, partitions: Vec<i32> },
     /// A member of a modern group has a new view, or got a response that confirms its view.
     Holds { holding: Holding, confirmation: Option<Confirmation> },
-    /// Such a member sent a commit.
+    /// A member of a modern group sent an offset commit.
     Commits { id: u64 },
-    /// The broker `from` accepted that commit.
+    /// The broker `from` accepted the offset commit with this id.
     CommitAccepted { id: u64, from: Addr },
     /// A member requested committed offsets.
     OffsetsAsked { id: u64, stable: bool },
@@ -87,7 +89,7 @@ pub(crate) enum Note {
     TransactionEnded { transaction: u64, commit: bool },
     /// A consumer with `read_committed` got these records from a range of offsets.
     ReadCommitted { tp: TopicPartitionId, range: Range<Offset>, records: Vec<Offset> },
-    /// The leader of `epoch` has done something for the share group.
+    /// An event in a share partition, on the leader of `epoch`.
     Shares { tp: TopicPartitionId, epoch: LeaderEpoch, event: ShareEvent },
     /// A replica has used remote storage.
     Tiers { tp: TopicPartitionId, event: TierEvent },
@@ -97,7 +99,8 @@ pub(crate) enum Note {
     Balances(Actions),
     /// The operator sends a request that may harm these partitions.
     Risks { risk: Risk, topic: Arc<str>, partitions: Vec<i32> },
-    /// The operator's request has ended. It may still take effect, unless it `is_decided`.
+    /// The operator's request has completed or timed out. Unless `is_decided` is true, it may still take
+    /// effect.
     OperatorDone { is_decided: bool },
     /// A broker with metadata up to `position` answered that the topic does not exist.
     Unknown { topic: TopicId, position: Offset },
@@ -116,11 +119,11 @@ pub(crate) struct Env<'a> {
     pub(crate) now: Millis,
     /// The node's wall clock.
     pub(crate) wall: Millis,
-    /// The wall clock for expiries.
+    /// The earliest wall clock time that could be correct, which is used for expiry.
     pub(crate) earliest: Millis,
-    /// True while the disk of the partitions does not answer.
+    /// True while the disk that holds the partitions does not respond.
     pub(crate) hangs: bool,
-    /// True while that disk has no room for appends.
+    /// True while that disk has no free space for appends.
     pub(crate) is_full: bool,
     /// True if the run keeps a trace.
     pub(crate) traces: bool,

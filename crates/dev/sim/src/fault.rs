@@ -1,10 +1,11 @@
-//! Faults that can be planted, to show that the checks find them.
+//! Bugs that can be injected deliberately, to show that the checks detect them.
 //!
-//! Each fault sits in the simulation's own drivers, or wraps the input and output of a core. Production code
-//! has no faults.
+//! Each bug is implemented in the simulation's own drivers, or by altering the input or output of a core, so
+//! production code contains none of them.
 //!
-//! Each fault names the check that must find it, and the options that its runs need. It has no stored seed,
-//! because each change of a core moves the seeds. `tests/planted.rs` searches for one.
+//! Each bug names the check that must detect it, and the options that its runs need. No seed is stored for
+//! it, because any change to a core changes which seeds expose the bug. Instead, `tests/planted.rs` searches
+//! for one.
 
 use crate::variant::Variant;
 
@@ -13,14 +14,14 @@ macro_rules! faults {
         $(#[doc = $doc:literal])*
         $name:ident = $text:literal, by $check:literal, with [$($option:ident),*];
     )*) => {
-        /// A planted fault.
+        /// A deliberately injected bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum PlantedFault {
             $($(#[doc = $doc])* $name,)*
         }
 
         impl PlantedFault {
-            /// All faults.
+            /// All injectable bugs.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// Returns the name for the command line.
@@ -31,13 +32,14 @@ macro_rules! faults {
                 }
             }
 
-            /// Returns the name of the check that must find the fault.
+            /// Returns the name of the check that must detect the bug.
             #[must_use]
             pub fn check(self) -> &'static str {
                 [$($check),*][self as usize]
             }
 
-            /// Returns only the options that the fault needs. Other options would make it rarer.
+            /// Returns a variant with only the options that the bug needs, because other options would make
+            /// it trigger less often.
             pub(crate) fn variant(self) -> Variant {
                 [$(Variant { $($option: true,)* ..Variant::default() }),*][self as usize]
             }
@@ -56,30 +58,30 @@ faults! {
     ForgetHardState = "forget-hard-state", by "replicas-recover", with [blackouts];
     /// Raft writes its log and hard state but does not sync them.
     RaftForgetsToSync = "raft-forgets-to-sync", by "metadata-equal", with [blackouts];
-    /// A leader answers acks=all as soon as it has appended the batch.
+    /// A leader acknowledges an acks=all write as soon as it has appended the batch.
     AckBeforeReplication = "ack-before-replication", by "acknowledged-is-committed", with [];
     /// Broker epochs are ignored (KIP-903), so a broker counts as in sync after a restart that lost records.
     IgnoreBrokerEpochs = "ignore-broker-epochs", by "in-sync-have-all", with [blackouts];
     /// Controllers publish their decisions before these are committed.
     ApplyUncommitted = "apply-uncommitted", by "metadata-equal", with [];
-    /// The controller accepts every broker into the in-sync set.
+    /// The controller accepts any broker into the ISR.
     FencedIntoIsr = "fenced-into-isr", by "in-sync-are-active", with [stormy, reports_gone_brokers];
     /// The preferred replica leads in every epoch in which it is in sync.
     TwoLeaders = "two-leaders", by "one-leader-per-epoch", with [];
     /// Leaders do not check the sequence numbers of idempotent producers.
     SkipSequenceCheck = "skip-sequence-check", by "producer-batches-in-order", with [];
-    /// Leaders take any batch of an unknown producer, although they have refused the one before it.
+    /// Leaders accept any batch from an unknown producer, even if they have rejected the preceding batch.
     ForgetRefusals = "forget-refusals", by "producer-batches-in-order", with [stormy, deletes];
     /// A new leader starts with an empty producer table.
     ForgetProducers = "forget-producers", by "producer-batches-in-order", with [];
     /// A follower truncates its log to its own high watermark, as before KIP-101.
     TruncateToHighWatermark = "truncate-to-high-watermark", by "truncated-committed", with [];
-    /// A broker leads by old metadata from its disk, before it is registered.
+    /// A broker acts as leader based on stale metadata from its disk, before it is registered.
     LeadBeforeRegistration = "lead-before-registration", by "leader-has-all", with [];
     /// A leader that is the only in-sync replica acknowledges unsynced records.
     NoSyncWhenAlone = "no-sync-when-alone", by "acknowledged-unsynced", with [];
-    /// The leader returns to the old in-sync set after any error or timeout of its proposal. The change
-    /// may have been made.
+    /// The leader reverts to the old ISR after any error or timeout of its proposal, although the controller
+    /// may have applied the change.
     ForgetProposal = "forget-proposal", by "in-sync-have-all", with [stormy, hides_decisions];
     /// A new coordinator loads its partition only up to the high watermark, which may be old.
     LoadToHighWatermark = "load-to-high-watermark", by "offsets-do-not-go-back", with [];
@@ -87,7 +89,7 @@ faults! {
     LoadUnsettled = "load-unsettled", by "offsets-do-not-go-back", with [stormy, reports_gone_brokers];
     /// A coordinator treats records as replicated after they timed out.
     TellPastTimeouts = "tell-past-timeouts", by "offsets-do-not-go-back", with [stormy, reports_gone_brokers];
-    /// A coordinator answers before its records are replicated.
+    /// A coordinator responds before its records are replicated.
     AnswerBeforeDurable = "answer-before-durable", by "offsets-do-not-go-back", with [];
     /// Every restart claims that the last shutdown was clean.
     ClaimCleanShutdown = "claim-clean-shutdown", by "in-sync-have-all", with [blackouts];
@@ -98,15 +100,15 @@ faults! {
     /// The controller elects any active replica where an unclean election is forbidden.
     UncleanWhereForbidden = "unclean-where-forbidden", by "most-complete-leads",
         with [stormy, reports_gone_brokers];
-    /// The controller forgets the last in-sync replicas when it removes them from the in-sync set.
+    /// The controller forgets the last in-sync replicas when it removes them from the ISR.
     ForgetEligible = "forget-eligible", by "has-eligible-replica", with [stormy, reports_gone_brokers];
-    /// A controller that should join the quorum founds its own quorum.
+    /// A controller that should join the quorum bootstraps a quorum of its own.
     JoinerFounds = "joiner-founds", by "metadata-equal", with [joiners];
     /// A restarted controller believes that it is the only voter.
     VoteAlone = "vote-alone", by "metadata-equal", with [joiners];
     /// Retention deletes records above the high watermark.
     DeleteUncommitted = "delete-uncommitted", by "deleted-are-committed", with [deletes_records];
-    /// A leader answers DeleteRecords before its followers have deleted the records.
+    /// A leader responds to DeleteRecords before its followers have deleted the records.
     AnswerDeletionEarly = "answer-deletion-early", by "in-sync-have-deleted", with [deletes_records];
     /// A leader confirms a transaction marker that it did not write.
     MarkerLost = "marker-lost", by "transactions-do-not-mix", with [transactions];
@@ -126,128 +128,131 @@ faults! {
     CopyAgain = "copy-again", by "copies-once", with [transactions];
     /// Consumers with `read_committed` read up to the high watermark.
     ReadUnstable = "read-unstable", by "reads-committed", with [transactions, loses_files];
-    /// Fetch does not name the aborted transactions.
+    /// Fetch responses omit the aborted transactions.
     HideAborted = "hide-aborted", by "reads-committed", with [transactions];
     /// An observer of the metadata quorum continues after a snapshot without applying it.
     SkipSnapshot = "skip-snapshot", by "existing-topics-are-known", with [];
     /// A leader that is the only in-sync replica does not sync while its proposal is pending.
     NoSyncWhileProposing = "no-sync-while-proposing", by "acknowledged-unsynced", with [single];
-    /// A start after a failed sync verifies the log from the page cache.
+    /// After a failed sync, startup verifies the log by reading from the page cache.
     TrustPageCache = "trust-page-cache", by "acknowledged-unsynced", with [single, fails_syncs];
-    /// A start after a crash removes the last segment.
+    /// After a crash, startup removes the last segment.
     DropLastSegment = "drop-last-segment", by "committed-survives", with [single];
-    /// A power cut takes the last batch although it was synced, as if its page had been written again.
+    /// A power failure destroys the last batch although it was synced, as if its page had been written again.
     LoseSyncedBatch = "lose-synced-batch", by "acknowledged-survives", with [single];
-    /// A start takes every gap between segments for a result of compaction.
+    /// Startup assumes that every gap between segments is the result of compaction.
     AcceptGaps = "accept-gaps", by "equal-below-high-watermark", with [];
     /// With `ottla.acks.all.fsync=always`, only the leader syncs.
     FollowerSkipsSync = "follower-skips-sync", by "in-sync-have-synced", with [always_syncs, blackouts];
     /// Brokers do not report their logs, so the last known leader leads after a crash of all replicas.
     ElectLastLeader = "elect-last-leader", by "most-complete-leads", with [blackouts];
-    /// Heartbeats lack the reports about some logs without a leader.
+    /// Heartbeats omit the reports on some logs of leaderless partitions.
     WithholdReports = "withhold-reports", by "logs-are-reported", with [blackouts];
-    /// The controller gives up the wait for absent replicas before the timeout.
+    /// The controller stops waiting for absent replicas before the timeout.
     EndWaitEarly = "end-wait-early", by "most-complete-leads", with [blackouts, ends_recovery_wait];
-    /// A start treats the loss of synced records like a torn end.
+    /// Startup treats the loss of synced records like a torn write at the end of the log.
     HideLoss = "hide-loss", by "in-sync-have-all", with [loses_files];
     /// Reports do not say that a log has lost its oldest segments.
     HideLostStart = "hide-lost-start", by "most-complete-leads", with [blackouts, loses_files];
-    /// A leader still knows the batches that were in its lost files.
+    /// A leader's producer table still contains the batches that were in its lost files.
     RememberLostBatches = "remember-lost-batches", by "duplicate-is-stored", with [single, loses_files];
-    /// A salvage writes no substitutes for the markers in a gap.
+    /// A salvage writes no synthetic markers in place of the markers that were lost in a gap.
     SkipSubstitutes = "skip-substitutes", by "salvage-keeps-outcomes", with [single, transactions, loses_files];
     /// Compaction removes tombstones and markers that a replica outside the ISR has not received.
     ForgetDeletions = "forget-deletions", by "compaction-keeps-last-values", with [compacts, modern_groups];
-    /// Brokers report each log without a leader as broken, so that no automatic election is possible.
+    /// Brokers report every log of a leaderless partition as incomplete, so that no automatic election is
+    /// possible.
     ReportBroken = "report-broken", by "replicas-recover", with [blackouts, loses_files];
     /// A voter with a new disk votes before it has caught up.
     WipedVoterVotes = "wiped-voter-votes", by "one-controller-per-term", with [replaces_disks];
     /// Reads do not verify the stored batches.
     ServeDamage = "serve-damage", by "consumed-is-committed", with [rots];
-    /// A damaged replica starts over without its withdrawal.
+    /// A corrupt replica discards its log to resync, without first leaving the ISR.
     StartOverInSync = "start-over-in-sync", by "in-sync-have-all", with [rots, compacts];
     /// A coordinator tells a member its assignment before the records are replicated.
     AssignBeforeDurable = "assign-before-durable", by "one-owner", with [modern_groups, stormy];
-    /// Each heartbeat of a consumer says that the member has given up its partitions.
+    /// Every consumer heartbeat claims that the member has released its partitions.
     ConfirmRevocation = "confirm-revocation", by "one-owner", with [modern_groups];
     /// A coordinator confirms the commit of a member that it has removed.
     AcceptZombieCommit = "accept-zombie-commit", by "zombies-cannot-commit", with [modern_groups];
-    /// The topics of regular expressions never reach the coordinator.
+    /// The results of background work, such as the topics that match a regular expression, never reach the
+    /// coordinator.
     LoseWork = "lose-work", by "groups-settle", with [modern_groups];
     /// A group coordinator keeps the metadata that it was loaded with.
     LoseMetadataChange = "lose-metadata-change", by "groups-settle", with [modern_groups];
     /// A leader confirms an acknowledgement before the share coordinator has stored it.
     ConfirmBeforeStored = "confirm-before-stored", by "share-confirmed-stays",
         with [share_groups, stormy, always_syncs];
-    /// A leader takes the holes in the stored state for accepted records (KAFKA-18494).
+    /// A leader treats the gaps in the stored share state as accepted records (KAFKA-18494).
     SkipHoles = "skip-holes", by "share-start-passes-finished", with [share_groups, stormy, always_syncs];
     /// A leader tells the share coordinator nothing about its log, as in Kafka.
     HideLogHistory = "hide-log-history", by "share-start-passes-finished",
         with [share_groups, stormy, unclean, blackouts];
-    /// A leader takes a write of state for stored, although it has failed.
+    /// A leader treats a failed write of share state as successful.
     IgnoreFailedWrite = "ignore-failed-write", by "share-confirmed-stays",
         with [share_groups, stormy, always_syncs];
-    /// A leader finishes a record before its dead letter is written.
+    /// A leader archives a record before its dead letter is written.
     FinishBeforeDeadLetter = "finish-before-dead-letter", by "share-start-passes-finished",
         with [share_groups];
-    /// A leader does not read the keys of records, although the group wants their order.
+    /// A leader ignores the keys of records, although the group requires delivery in order per key.
     DropKeys = "drop-keys", by "share-keys-in-order", with [share_groups, orders_keys];
-    /// A leader delivers open and aborted records, although the group has `read_committed`.
+    /// A leader delivers records of open and aborted transactions, although the group uses `read_committed`.
     ShareUncommitted = "share-uncommitted", by "share-reads-committed",
         with [share_groups, transactions, shares_committed];
-    /// A leader takes the records of committed transactions for aborted ones.
+    /// A leader treats the records of committed transactions as aborted.
     SkipCommitted = "skip-committed", by "share-start-passes-finished",
         with [share_groups, transactions, shares_committed];
-    /// A leader releases records before their locks end.
+    /// A leader releases records before their acquisition locks expire.
     EndLocksEarly = "end-locks-early", by "share-one-holder", with [share_groups, loses_files];
-    /// Brokers take a started copy for a finished one, and delete their local segments.
+    /// Brokers treat a started upload as finished, and delete their local segments.
     TrustStartedCopy = "trust-started-copy", by "offloaded-are-copied", with [tiers];
     /// Brokers choose remote segments by their offsets alone, also those of a replaced leader.
     IgnoreLineage = "ignore-lineage", by "offloaded-are-copied", with [tiers, unclean, stormy];
-    /// A leader deletes an old unfinished copy, although no other segment has its records.
+    /// A leader deletes an old unfinished upload, although no other segment contains its records.
     SweepUncovered = "sweep-uncovered", by "offloaded-are-copied", with [tiers];
-    /// A follower takes its leader's local log start for the log start.
+    /// A follower uses its leader's local log start offset as the log start offset.
     ForgetRemoteStart = "forget-remote-start", by "follower-keeps-log-start", with [tiers];
-    /// Leaders keep the objects of failed copies.
+    /// Leaders never delete the objects of failed uploads.
     NeverSweep = "never-sweep", by "bucket-settles", with [tiers];
-    /// A coordinator returns stable offsets, and does not confirm that it still leads.
+    /// A coordinator returns stable offsets without confirming that it still leads.
     SkipBarrier = "skip-barrier", by "offsets-do-not-go-back", with [watches_stable];
     /// The balancer never removes a throttle.
     KeepThrottles = "keep-throttles", by "throttles-end", with [balances];
-    /// The balancer does not see cordons.
+    /// The balancer ignores that log directories are cordoned.
     MissCordon = "miss-cordon", by "leaving-brokers-empty", with [balances];
-    /// A move names only one replica, and may change the replication factor.
+    /// A reassignment names only one replica, and is allowed to change the replication factor.
     MoveToOneReplica = "move-to-one-replica", by "moves-keep-factor", with [balances];
-    /// The balancer does not see that a log dir has failed.
+    /// The balancer ignores that a log directory has failed.
     MissFailedDir = "miss-failed-dir", by "copies-return", with [balances, two_dirs];
-    /// The balancer does not see racks.
+    /// The balancer ignores racks.
     MissRacks = "miss-racks", by "replicas-span-racks", with [balances, racks];
-    /// Each node believes the wall clock of its machine.
+    /// Each node trusts the wall clock of its own machine.
     BelieveMachine = "believe-machine", by "clock", with [steps_clock];
     /// Heartbeats do not name the leaders that a broker cannot reach.
     HideUnreachable = "hide-unreachable", by "leader-is-reachable", with [cuts];
-    /// A broker that is cut off takes itself for the last survivor.
+    /// An isolated broker assumes that it is the last survivor.
     TakeSilentForDead = "take-silent-for-dead", by "steps-aside", with [cuts];
     /// A mirror continues at its log end, and does not compare its log with the source's.
     SkipComparison = "skip-comparison", by "copy-is-prefix", with [mirrors, single];
     /// A mirror removes the records that the source lacks, and does not wait for the operator.
     AssumeConsent = "assume-consent", by "cuts-need-consent", with [mirrors, single];
-    /// Leaders take writes as soon as a switch begins.
+    /// Leaders accept writes as soon as a cutover begins.
     WriteWhileStopping = "write-while-stopping", by "copy-refuses-writes", with [mirrors, single];
-    /// A switch writes no markers.
+    /// A cutover writes no markers.
     SkipStopMarkers = "skip-stop-markers", by "switch-ends-transactions", with [mirrors, single];
-    /// A switch does not reset the copied producers whose ids this cluster has issued, too.
+    /// A cutover does not reset the mirrored producers whose ids this cluster has also issued.
     KeepCopiedProducers = "keep-copied-producers", by "producer-known", with [mirrors, single];
-    /// A planned switch does not wait for the copy.
+    /// A planned cutover does not wait for the mirror to catch up.
     SkipDrain = "skip-drain", by "planned-switch-is-exact", with [mirrors, single];
     /// A coordinator reports a group as ready, but stores none of the source's offsets.
     SkipOffsets = "skip-offsets", by "planned-switch-keeps-offsets", with [mirrors, single];
-    /// A coordinator stores offsets beyond the copy, and the switch does not lower them.
+    /// A coordinator stores offsets beyond the end of the mirrored partition, and the cutover does not lower
+    /// them.
     KeepHighOffsets = "keep-high-offsets", by "groups-skip-nothing", with [mirrors, single];
 }
 
 impl PlantedFault {
-    /// Returns the fault with this name.
+    /// Returns the bug with this command line name.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|fault| fault.name() == name)

@@ -43,7 +43,7 @@ impl Assignable {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holding {
     pub(crate) group: &'static str,
-    /// The topics that the member wants to read. Empty after it has left for good.
+    /// The topics that the member wants to read. Empty after it has left permanently.
     pub(crate) topics: &'static [&'static str],
     /// The process of a member of a Streams group.
     pub(crate) process: Option<&'static str>,
@@ -62,10 +62,10 @@ impl Holding {
     }
 }
 
-/// A heartbeat or SyncGroup that was answered without an error.
+/// A heartbeat or SyncGroup request that succeeded.
 #[derive(Clone, Debug)]
 pub(crate) struct Confirmation {
-    /// The broker that answered.
+    /// The broker that responded.
     pub(crate) from: Addr,
     /// The time at which the member sent the request.
     pub(crate) sent: Millis,

@@ -1,38 +1,42 @@
-//! Simulates a cluster on one thread. The real cores of raft, controller, partitions and groups run under a
-//! virtual clock. Networks lose messages, disks lose unsynced data, processes die and clocks drift. One seed
-//! determines everything.
+//! Deterministic simulation of a cluster on one thread. The real cores of Raft, the controller, partitions
+//! and groups run under a virtual clock, while the network drops messages, disks lose unsynced data,
+//! processes die and clocks drift. A single seed determines everything that happens in a run.
 //!
-//! [`run`] runs one seed. Producers, group members and an operator work while faults happen, and `oracle`
-//! checks every step. At the end all faults are healed, and the cluster must recover.
+//! [`run`] runs one seed. Producers, group members and an operator keep working while faults are injected,
+//! and `oracle` checks the invariants after every step. At the end, all faults are healed and the cluster
+//! must recover.
 //!
-//! Each run draws its features and faults independently (`variant.rs`, docs/adr/0058):
+//! Each run chooses its features and faults at random, independently of each other (`variant.rs`,
+//! docs/adr/0058):
 //!
 //! - Clients copy records in transactions (`client/copier.rs`), with `transaction.version` 0 to 2. Messages
 //!   of old transactions arrive late, and clients fence each other.
 //! - Consumer groups and a Streams group rebalance (`client/modern.rs`). One group changes its protocol.
-//! - Share consumers work on a queue with dead letters (`client/worker.rs`), without share sessions.
-//!   They also read the copies of transactions.
-//! - Topics are tiered (`broker/tiers.rs`). The bucket and the log of remote segments are stand-ins.
-//! - The continuous balancer runs (`balancer.rs`). Brokers join, get cordoned and die for good.
+//! - Share consumers work on a queue with dead letters (`client/worker.rs`), without share sessions. They
+//!   also read the records that the transactional clients write.
+//! - Topics are tiered (`broker/tiers.rs`). The bucket and the remote log metadata are simulated.
+//! - The continuous balancer runs (`balancer.rs`). Brokers join, get cordoned and fail permanently.
 //! - Replicas compact the topics of groups and transactions with the real cleaner (`log/compaction.rs`).
-//! - Brokers have racks, or two log dirs (`broker/dirs.rs`).
-//! - Brokers that are cut off step aside, and leaders hand over (`broker/standing.rs`).
+//! - Brokers have racks, or two log directories (`broker/dirs.rs`).
+//! - Isolated brokers fence themselves, and leaders hand over leadership (`broker/standing.rs`).
 //!
-//! The real rules run: coordinators, the fetcher with its sessions, the observer of the metadata quorum, the
-//! recovery of logs, and recovery elections. The drivers of this crate (`replica`, `broker`, `quorum`, `log`)
-//! replace the threads, sockets and files around them. The leader's side of fetch sessions is a stand-in.
+//! The production logic runs for the coordinators, the replica fetcher with its sessions, the observer of the
+//! metadata quorum, log recovery, and recovery elections. The drivers in this crate (`replica`, `broker`,
+//! `quorum`, `log`) replace the threads, sockets and files around that logic. The leader's side of fetch
+//! sessions is a simplified model.
 //!
-//! Disks have segments and a page cache. They lose unsynced files out of order, fail syncs, lose synced
-//! files, or are replaced. All nodes may lose power at once. `variant.rs` chooses among these for each run.
-//! The disk of a controller only loses unsynced data, or is replaced.
+//! Simulated disks have segments and a page cache. They lose unsynced data (in each file independently), fail
+//! syncs, lose synced files, or are replaced, and all nodes may lose power at once. `variant.rs` chooses
+//! among these faults for each run. A controller's disk only loses unsynced data or is replaced.
 //!
-//! Disks of partitions also damage batches, hang and fill. The real rules of repair then run (ADR 0027).
+//! The disks that hold partitions can also corrupt batches, hang and fill up, which exercises the real repair
+//! logic (ADR 0027).
 //!
-//! The wall clock of one machine may step by days (`world/clocks.rs`).
+//! The wall clock of one machine may jump by days (`world/clocks.rs`).
 //!
-//! With [`Options::mirrors`], two clusters mirror each other, and switch back and forth (`pair.rs`).
+//! With [`Options::mirrors`], two clusters mirror each other, and cut over back and forth (`pair.rs`).
 //!
-//! [`PlantedFault`] plants a fault in the drivers, to show that the checks find it.
+//! A [`PlantedFault`] injects a bug into the drivers, to show that the checks detect it.
 
 mod balancer;
 mod broker;
@@ -83,11 +87,12 @@ pub struct Options {
     pub steps: u64,
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
-    /// A fault to plant.
+    /// A bug to inject.
     pub fault: Option<PlantedFault>,
-    /// True for the control of a planted fault: the same run, but without the fault.
+    /// True for the control run of an injected bug, which has the same options but not the bug.
     pub is_control: bool,
-    /// True for two clusters that mirror each other. A planted fault decides that by itself.
+    /// True to simulate two clusters that mirror each other. Ignored if `fault` is set, because the bug then
+    /// determines the options.
     pub mirrors: bool,
 }
 
@@ -120,9 +125,9 @@ pub struct Report {
     pub tainted: usize,
     /// Number of elections after all in-sync and eligible replicas were gone.
     pub recoveries: usize,
-    /// Number of damaged batches that were replaced in place.
+    /// Number of corrupt batches that were repaired in place.
     pub repairs: usize,
-    /// Number of damaged replicas that started over.
+    /// Number of corrupt replicas that discarded their logs and resynced.
     pub starts_over: usize,
     /// Number of batches that compaction has rewritten or removed.
     pub compacted: usize,
@@ -161,7 +166,7 @@ pub struct Failure {
     pub trace: Vec<String>,
     /// The options of the run.
     pub options: Options,
-    /// The features and faults that the run has drawn.
+    /// The features and faults that were chosen for the run.
     pub variant: Vec<&'static str>,
 }
 
@@ -198,7 +203,7 @@ const WATCHER: i32 = 1250;
 /// Id of the classic group.
 const GROUP: &str = "group";
 
-/// Returns the names of the features and faults that a seed draws.
+/// Returns the names of the features and faults that a seed selects.
 #[must_use]
 pub fn drawn_by(seed: u64) -> Vec<&'static str> {
     Variant::of(seed).names()
@@ -265,21 +270,22 @@ fn report(worlds: &[World], mirrors: MirrorCounts) -> Report {
     }
 }
 
-/// A run with two clusters makes one switch for each so many of [`Options::steps`].
+/// Number of [`Options::steps`] per cutover in a run with two clusters.
 const STEPS_PER_SWITCH: u64 = 2_000;
-/// Longest virtual time in microseconds until all topics are created. After that, the run fails.
+/// Virtual time in microseconds within which all topics must be created, or the run fails.
 const FOUNDING_US: u64 = 20_000_000;
-/// Longest virtual time in microseconds until the cluster recovers from the last faults. After that, the run
-/// fails.
+/// Virtual time in microseconds within which the cluster must recover from the last faults, or the run fails.
 const HEALING_US: u64 = 40_000_000;
-/// Longest virtual time in microseconds for which damage extends that limit. Repairs pause for up to 30 s:
-/// once until a healthy replica leads, and once for each of two replicas that start over in turn.
+/// Virtual time in microseconds for which unrepaired corruption can keep extending the recovery deadline.
+/// Repairs back off for up to 30 s, and may do so three times: once until an intact replica leads, and once
+/// for each of two replicas that resync in turn.
 const REPAIRS_US: u64 = HEALING_US + 3 * 30_000_000;
 
-/// Virtual time in microseconds after the last fault from which the operator applies remedies.
+/// Virtual time in microseconds after the last fault at which the operator starts to intervene (see
+/// `remedies`).
 const PATIENCE_US: u64 = 8_000_000;
-/// Virtual time in microseconds between two checks of the recovery. With a multiple of a client's interval,
-/// each check could find one of its writes on the way.
+/// Virtual time in microseconds between two checks for recovery. It must not be a multiple of a client's
+/// interval, because otherwise every check could find one of that client's writes in flight.
 const CHECK_INTERVAL_US: u64 = 211_000;
 
 fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
@@ -311,13 +317,14 @@ fn recover(world: &mut World) -> Result<(), Violation> {
             world.step()?;
         }
         let Err(unfinished) = world.check_recovered() else { return Ok(()) };
-        // A write on its way can hide the lasting cause in the last attempt.
+        // Trace every attempt, because a write in flight can hide the persistent cause in the last one.
         world.trace_line(0, &format!("not recovered: {unfinished:?}"));
         if world.now > healed + PATIENCE_US {
             remedies::apply(world);
         }
         if world.now < healed + REPAIRS_US && nemesis::has_damage(world) {
-            // The balancer begins only when all replicas are whole, so it needs the usual time from then on.
+            // The balancer starts only when all replicas are intact, so it needs the full recovery time from
+            // then on.
             let rest = if world.variant.balances { HEALING_US } else { HEALING_US / 2 };
             deadline = deadline.max(world.now + rest);
         }

@@ -1,7 +1,7 @@
 //! The log of one partition on a simulated disk: batches in segment files, behind a page cache.
 //!
-//! The log knows which batches the disk really holds. Only the oracle and the faults use that knowledge. The
-//! broker has its recovery point, which may be wrong.
+//! The log tracks which batches are really on disk, but only the oracle and the fault injection use that
+//! knowledge. The broker sees only its recovery point, which may be wrong.
 
 mod compaction;
 mod damage;
@@ -55,7 +55,8 @@ pub(crate) struct Batch {
     pub(crate) tp: TopicPartitionId,
     /// The epoch of the leader that appended the batch.
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Unique to each batch of a client. A retry has the same number.
+    /// A number that identifies the batch's content. It is unique to each batch that a client builds, and a
+    /// retry has the same number.
     pub(crate) content: u64,
     pub(crate) payload: Arc<Payload>,
     pub(crate) stored: Stored,
@@ -67,7 +68,7 @@ impl Batch {
         Self { facts, tp, leader_epoch: -1, content, payload, stored: Stored::Whole }
     }
 
-    /// Returns the end of a transaction, if this is a marker.
+    /// Returns the transaction's outcome, if this batch is a marker.
     pub(crate) fn end(&self) -> Option<TransactionEnd> {
         if let Payload::End(end) = &*self.payload { Some(*end) } else { None }
     }
@@ -96,7 +97,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Stands for an offset without a record.
+    /// Represents an offset that has no record.
     pub(crate) const GAP: Self = Self { leader_epoch: -1, content: 0, index: -1 };
 }
 
@@ -105,7 +106,7 @@ impl Entry {
 struct File {
     base: Offset,
     end: Offset,
-    /// True if bytes follow that are no batch.
+    /// True if the last batch is followed by bytes that are not a valid batch.
     is_torn: bool,
 }
 
@@ -118,7 +119,7 @@ pub(crate) struct Log {
     start: Offset,
     /// The log start, if it is before the local one.
     remote_start: Option<Offset>,
-    /// The offset at which the log started from the bucket, and the producers before it.
+    /// The offset at which the log was started from remote storage, and the producer state at that offset.
     head: Option<(Offset, ProducerTable)>,
     end: Offset,
     epochs: LeaderEpochs,
@@ -127,29 +128,30 @@ pub(crate) struct Log {
     dirty: BTreeSet<Offset>,
     /// Base offsets of the batches whose sync failed. Their pages look clean, but no sync writes them.
     dropped: BTreeSet<Offset>,
-    /// Damaged batches, by last offset. `batches` keeps their old content, for the oracle.
+    /// Corrupt batches, by last offset. `batches` keeps their original content for the oracle.
     pub(crate) damage: BTreeMap<Offset, Damage>,
     /// The broker believes that all records before this offset are synced.
     recovery_point: Offset,
-    /// The recovery point that is stored, and that the next start finds.
+    /// The checkpointed recovery point, which the next startup reads.
     checkpoint: Option<Offset>,
-    /// The stored snapshot of the producers, from a loss of files until the next start.
+    /// The stored producer snapshot. It is set only between a loss of files and the next startup.
     outcomes: Option<Outcomes>,
-    /// The producers before the last loss of files. Only a planted fault reads them.
+    /// The producer state before the last loss of files. Only an injected bug reads it.
     pub(crate) producers_before_loss: Option<Box<ProducerTable>>,
-    /// Producer epochs that a start has aborted without a snapshot. Later snapshots repeat that outcome.
+    /// Producer ids and epochs whose transactions a salvage has aborted because it had no snapshot. Later
+    /// snapshots repeat that guessed outcome.
     guessed: BTreeSet<(i64, i16)>,
-    /// The stored loss of synced records.
+    /// The persisted record of a loss of synced records.
     pub(crate) loss: Option<Loss>,
-    /// The files of a closed log, for which this empty one stands in.
+    /// If recovery has refused to open the log, its untouched files. This log is then an empty placeholder.
     closed: Option<Box<Self>>,
-    /// The healthy batches in `-stray` directories.
+    /// The intact batches in `-stray` directories.
     kept: Vec<Batch>,
-    /// The last epoch and the end of the log that a refill is replacing.
+    /// The last epoch and the end offset of the old log that a resync is replacing.
     pub(crate) old_end: Option<EpochEnd>,
-    /// True once the log has passed a scrub for a move.
+    /// True once the log has passed the scrub for a reassignment.
     pub(crate) is_scrubbed: bool,
-    /// True if the operator has asked for a salvage, which the next start performs.
+    /// True if the operator has requested a salvage, which the next startup performs.
     has_consent: bool,
     /// The end of the last compaction.
     pub(crate) cleaned_to: Offset,
@@ -182,7 +184,7 @@ impl Log {
         self.checkpoint = Some(self.recovery_point);
     }
 
-    /// Returns the offset before which all records really survive a power cut.
+    /// Returns the offset before which all records would really survive a power failure.
     pub(crate) fn durable_end(&self) -> Offset {
         self.dirty.first().into_iter().chain(self.dropped.first()).fold(self.end, |end, base| end.min(*base))
     }
@@ -208,7 +210,8 @@ impl Log {
         if !batch.is_removed() {
             self.epochs.assign(batch.leader_epoch, batch.facts.base_offset);
         }
-        // A follower never sees a removed batch, so it cannot begin a file after one.
+        // A real follower never receives a batch that compaction has removed, so it cannot roll a segment
+        // after one.
         let is_in_gap = self.batches.last().is_some_and(Batch::is_removed);
         let base = self.end;
         let end = batch.facts.last_offset + 1;
@@ -317,7 +320,8 @@ impl Log {
         below.take(most).cloned().collect()
     }
 
-    /// Like [`read`](Self::read), but batches that compaction has removed do not count, and none is last.
+    /// Like [`read`](Self::read), but batches that compaction has removed do not count toward `most`, and the
+    /// result never ends with one.
     pub(crate) fn read_stored(&self, from: Offset, bound: Offset, most: usize) -> Vec<Batch> {
         let first = self.batches.partition_point(|batch| batch.facts.last_offset < from);
         let below = self.batches[first..].iter().take_while(|batch| batch.facts.last_offset < bound);
@@ -334,7 +338,7 @@ impl Log {
         self.batches.get(at).filter(|batch| batch.entry(offset).is_some())
     }
 
-    /// Rebuilds the producer table, as a start does.
+    /// Rebuilds the producer table, as a broker does at startup.
     pub(crate) fn producers(&self) -> ProducerTable {
         self.producers_before(Offset::MAX)
     }

@@ -1,4 +1,4 @@
-//! The real controller, with an optional fault around its decisions.
+//! Wraps the real controller, so that an injected bug can alter its decisions.
 
 use std::cell::{Cell, RefCell};
 
@@ -14,15 +14,15 @@ use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicId, TopicPartitionI
 use crate::{PlantedFault, quorum::reported};
 
 thread_local! {
-    /// The planted fault. It is thread-local, because the functions of [`Machine`] have no `self`. Each
+    /// The injected bug. It is thread-local because the functions of [`Machine`] have no `self`, and each
     /// simulation runs on one thread.
     static PLANTED: Cell<Option<PlantedFault>> = const { Cell::new(None) };
     static RECORDS: RefCell<Vec<Fact>> = const { RefCell::new(Vec::new()) };
     static LATE_REPORTS: RefCell<Vec<TopicPartitionId>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Takes the partitions whose election was decided before the last heartbeat brought a report about them.
-/// That election need not be committed yet.
+/// Takes the partitions for which the last heartbeat reported a log after their election had already been
+/// decided. That election may not be committed yet.
 pub(crate) fn take_late_reports() -> Vec<TopicPartitionId> {
     LATE_REPORTS.take()
 }
@@ -32,12 +32,12 @@ pub(crate) fn take_records() -> Vec<Fact> {
     RECORDS.take()
 }
 
-/// Plants a fault in all controllers of this thread.
+/// Injects a bug into all controllers on this thread.
 pub(crate) fn plant(fault: Option<PlantedFault>) {
     PLANTED.set(fault);
 }
 
-/// [`Controller`], whose decisions are falsified if a fault is planted.
+/// A [`Controller`] whose decisions are altered if a bug is injected.
 #[derive(Debug)]
 pub(crate) struct Faulty;
 
@@ -140,7 +140,7 @@ fn clear_eligible(mut decision: Decision<Fact, Answer>) -> Decision<Fact, Answer
     decision
 }
 
-/// Accepts proposals for the in-sync set that were refused because of an ineligible broker.
+/// Accepts the ISR proposals that the controller has rejected because of an ineligible broker.
 fn accept_any_proposal(
     state: &State,
     request: &AlterPartitionRequest,

@@ -1,6 +1,7 @@
-//! The ACLs that follow the source.
+//! Computes the changes that keep this cluster's ACLs in sync with the source's.
 //!
-//! The first half of a copied ACL's id is the tag of its mirror. So a mirror deletes only its own ACLs.
+//! The upper half of a copied ACL's id is the tag of its mirror, so that a mirror deletes only the ACLs that
+//! it has created.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +9,11 @@ use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 use ottla_mirror_state::{Acl, Change};
 use uuid::Uuid;
 
-/// Most ACLs in one change. Further ones get another change.
+/// Maximum number of ACLs in one change. Longer lists are split.
 const MAX_CHANGED: usize = 1000;
 
-/// Returns the changes that give this cluster the `wanted` ACLs. Carry them out in order, up to the first
-/// failure. Then no step allows more than the old or the new ACLs do, even with
+/// Returns the changes that give this cluster the `wanted` ACLs. Apply them in order and stop at the first
+/// failure. No intermediate state then allows more than the old or the new ACLs do, even with
 /// `allow.everyone.if.no.acl.found`.
 pub fn changes(
     wanted: &BTreeSet<Acl>,

@@ -1,7 +1,9 @@
-//! Decides which batches of the source continue a copy. The source is foreign input.
+//! Decides which batches from the source may be appended to a mirrored partition.
 //!
-//! A cursor lasts until the first error of any kind. Its successor compares both logs again: first their
-//! leader epochs, then the last common batch. Sources without topic ids or real epochs need the second step.
+//! The source is untrusted input, and its log may have been truncated or replaced since the last fetch. A
+//! [`Cursor`] is therefore only valid until the first error of any kind. Each new cursor compares the two
+//! logs again: first their leader epochs, and then the last batch that they have in common. The second step
+//! is needed for sources without topic ids or meaningful leader epochs.
 
 use bytes::Bytes;
 use ottla_mirror_state::{Consent, MAX_SOURCE_EPOCH};
@@ -12,15 +14,15 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use crate::{Problem, Progress};
 
-/// Position of the format's number in a batch of any format.
+/// Position of the magic byte, which is the same in all batch formats.
 const MAGIC_AT: usize = 16;
-/// Highest offset of a source. A higher one could overflow later, and counts as damage.
+/// Highest offset accepted from a source. A higher one could overflow later, and is treated as corruption.
 const MAX_OFFSET: Offset = Offset::MAX / 2;
 
 /// Reads the header of the first local batch that ends at an offset or later.
 type BatchAt<'a> = dyn Fn(Offset) -> Result<Option<BatchHeader>, Problem> + 'a;
 
-/// The source's log, as ListOffsets and OffsetForLeaderEpoch show it.
+/// The source's log, as ListOffsets and OffsetForLeaderEpoch report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceLog {
     /// First offset.
@@ -28,23 +30,24 @@ pub struct SourceLog {
     /// High watermark.
     pub end: Offset,
     /// The end of the last epoch that both logs have, after the rounds of [`next_epoch_to_ask`]. It is
-    /// [`EpochEnd::UNKNOWN`] if the source does not tell.
+    /// [`EpochEnd::UNKNOWN`] if the source does not report it.
     pub epoch_end: EpochEnd,
 }
 
-/// Returns the epoch for another OffsetForLeaderEpoch, if the source has answered the question for `asked`
-/// with an epoch that the local log lacks. Both logs can then differ before the end of that epoch (KIP-279).
+/// Returns the epoch for another OffsetForLeaderEpoch request, if the source has responded to the request for
+/// `asked` with an epoch that the local log lacks. In that case, the logs may diverge before the end of that
+/// epoch (KIP-279).
 pub fn next_epoch_to_ask(local: &CopiedLog, asked: LeaderEpoch, answer: EpochEnd) -> Option<LeaderEpoch> {
     let ours = local.epochs.end_of(answer.epoch, local.end).epoch;
     (0..answer.epoch.min(asked)).contains(&ours).then_some(ours)
 }
 
-/// The facts of this cluster that a cursor relies on. A change needs a new cursor.
+/// The local metadata and settings that a cursor relies on. If they change, a new cursor is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
     /// Epoch of this cluster's leader.
     pub leader_epoch: LeaderEpoch,
-    /// The epoch in which the topic was started, if this cluster has owned it before.
+    /// The leader epoch in which the topic became a mirror topic, if it was writable in this cluster before.
     pub start_epoch: Option<LeaderEpoch>,
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_ms: Option<i64>,
@@ -52,7 +55,7 @@ pub struct Terms {
     pub follows_deletions: bool,
     /// See [`MirroredTopic::complete_at`](ottla_mirror_state::stored::MirroredTopic::complete_at).
     pub complete_at: Option<Millis>,
-    /// The operator's last consent.
+    /// The operator's last consent to truncate or skip records (`--recover`).
     pub consent: Option<Consent>,
 }
 
@@ -62,45 +65,47 @@ impl Terms {
     }
 }
 
-/// The changes of the log after one response.
+/// The changes to apply to the local log after one fetch response.
 #[derive(Debug, Default)]
 pub struct Accepted {
     /// First replace the log by an empty one at this offset.
     pub start: Option<Offset>,
     /// Then append these.
     pub batches: Vec<Batch>,
-    /// The reason why further batches are refused. It ends the cursor.
+    /// The reason why the remaining batches were rejected. It invalidates the cursor.
     pub problem: Option<Problem>,
 }
 
-/// The position of one copy in its source.
+/// The fetch position of one mirrored partition in its source, with the state that validates the next
+/// batches.
 #[derive(Clone, Debug)]
 pub struct Cursor {
     terms: Terms,
     /// End of the local log.
     log_end: Offset,
-    /// End of the local log at the comparison.
+    /// End of the local log at the time when the logs were compared.
     first_end: Offset,
-    /// First offset that is wanted from the source.
+    /// Next offset that is needed from the source.
     next: Offset,
     last_epoch: LeaderEpoch,
     last_timestamp: Option<Millis>,
     source_end: Offset,
-    /// The last common batch, until the source has sent it again.
+    /// The last common batch, until it has been fetched again from the source and compared.
     to_compare: Option<BatchHeader>,
-    /// The problem that stands once that batch is equal.
+    /// The divergence to report if that batch turns out to be equal in both logs.
     divergence: Option<Problem>,
-    /// True if the log has nothing to keep, so that it may begin anywhere.
+    /// True if the log has nothing to keep, so that it may be reset to start at any offset.
     may_restart: bool,
-    /// True if the empty log still lists an epoch of this cluster. Only a restart removes that.
+    /// True if the empty log still lists a leader epoch of this cluster, which only such a reset removes.
     has_own_epoch: bool,
 }
 
 impl Cursor {
-    /// Compares the offsets and epochs of both logs. `batch_at` reads the header of a local batch.
+    /// Compares the offsets and epochs of both logs, and creates a cursor. `batch_at` reads the header of a
+    /// local batch.
     ///
     /// # Errors
-    /// The reason why the source does not continue the copy.
+    /// The reason why the source's log is not a continuation of the local one.
     pub fn align(
         terms: Terms,
         local: &CopiedLog,
@@ -111,7 +116,7 @@ impl Cursor {
             return Err(Problem::NeedsEpoch(terms.leader_epoch));
         }
         if ![0, source.start, source.end, MAX_OFFSET].is_sorted() {
-            return Err(Problem::Waiting("the source has named impossible offsets".to_owned()));
+            return Err(Problem::Waiting("the source has reported invalid offsets".to_owned()));
         }
         let fork = fork(local, source)?;
         check_comparable(&terms, local, source, fork)?;
@@ -142,12 +147,13 @@ impl Cursor {
         })
     }
 
-    /// Checks the first records of a response. Only later ones may lack a whole batch (KIP-74).
+    /// Checks that the first partition with records in a response has a complete batch, which KIP-74
+    /// guarantees. Only later partitions may lack one.
     ///
     /// # Errors
     /// [`Problem::Damaged`].
     pub fn check_first(&self, records: &Bytes) -> Result<(), Problem> {
-        let cut_off = || Problem::Damaged(self.fetch_offset(), "it is cut off".to_owned());
+        let cut_off = || Problem::Damaged(self.fetch_offset(), "it is truncated".to_owned());
         batches_lenient(records.clone()).next().map(drop).ok_or_else(cut_off)
     }
 
@@ -161,7 +167,8 @@ impl Cursor {
         self.log_end
     }
 
-    /// Checks the records of a response. The caller must drop the cursor if it cannot change the log.
+    /// Validates the records of a response. If the caller cannot apply the result to the log, it must drop
+    /// the cursor.
     pub fn accept(
         &mut self,
         records: &Bytes,
@@ -174,7 +181,8 @@ impl Cursor {
         if self.may_restart {
             progress.blank_at = Some(now);
         }
-        // The source keeps a tombstone for this time after it has removed the key's earlier records.
+        // The source keeps a tombstone for `tombstone_ms` after it has removed the key's earlier records, so
+        // a mirror that was behind for longer may have missed one.
         let since =
             progress.complete_at().map(|(_, time)| time).max(progress.blank_at).max(self.terms.complete_at);
         let is_late = self.terms.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
@@ -182,7 +190,8 @@ impl Cursor {
         let mut accepted = Accepted::default();
         accepted.problem = self.read(records, is_late, &mut accepted.batches).err();
         let first = accepted.batches.first().map(|batch| batch.header.base_offset);
-        // An empty answer below the source's end may be a slow read from its bucket.
+        // An empty response below the source's end offset may only mean that its read from remote storage is
+        // slow.
         if self.may_restart && (first.is_some() || wanted == self.source_end) {
             let start = first.map_or(wanted, |first| first.min(wanted));
             accepted.start =
@@ -196,9 +205,10 @@ impl Cursor {
         accepted
     }
 
-    /// Notes that the log has all accepted batches, and that the source has no other news.
+    /// Updates `progress` once all accepted batches are in the log and the source has nothing else to report.
     pub fn confirm(&self, progress: &mut Progress, now: Millis) {
-        // The batch that has caused a failure may come only with the next response.
+        // Do not clear a failure too early, because the batch that caused it may arrive only with the next
+        // response.
         let may_fail_again = progress.problem.as_ref().is_some_and(Problem::is_failure)
             && self.log_end == self.first_end
             && self.log_end < self.source_end;
@@ -222,7 +232,7 @@ impl Cursor {
                 continue;
             }
             if let Err(reason) = self.check_order(header, self.may_restart && batches.is_empty()) {
-                // No checksum covers offset and epoch, so the previous batch may be the damaged one.
+                // The CRC covers neither offset nor epoch, so the previous batch may be the corrupt one.
                 let suspect = batches.pop().map_or(self.next, |previous| previous.header.base_offset);
                 return Err(Problem::Damaged(suspect, reason.to_owned()));
             }
@@ -245,7 +255,7 @@ impl Cursor {
     fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, Problem> {
         let is_compacted = self.terms.tombstone_ms.is_some();
         let place = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
-        // Compaction removes records, or notes a deadline. A backup also removes the producer.
+        // Compaction removes records or sets a delete horizon. A backup also removes the producer id.
         let shape = |it: &BatchHeader| (it.records_count, it.delete_horizon(), it.has_producer_id());
         let is_rewritten = is_compacted && shape(ours) != shape(theirs);
         let is_same = place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
@@ -256,11 +266,13 @@ impl Cursor {
         self.divergence.take().map_or(Ok(is_same), Err)
     }
 
-    /// `is_first` is true for the first batch of a log. DeleteRecords may have left only its end.
+    /// `is_first` is true for the first batch of a log, which may begin before the requested offset if
+    /// DeleteRecords has removed a part of it.
     fn check_order(&self, header: &BatchHeader, is_first: bool) -> Result<(), &'static str> {
         let base = header.base_offset;
         let lowest = if is_first { 0 } else { self.next };
-        // The source reads its high watermark before its batches, so only a gap must end below it.
+        // The source reads its high watermark before it reads the batches, so batches may lie beyond it. Only
+        // a batch that follows a gap must not start above it.
         let highest = self.next.max(self.source_end).min(MAX_OFFSET);
         if !(lowest..=highest).contains(&base)
             || header.last_offset_delta < 0
@@ -289,16 +301,16 @@ fn fork(local: &CopiedLog, source: &SourceLog) -> Result<Offset, Problem> {
     match ours.end_offset.min(theirs.end_offset) {
         fork if fork < local.start => Err(Problem::Differs(local.start)),
         fork if source.end < fork => {
-            Err(Problem::Waiting("the source's high watermark is behind the copy".to_owned()))
+            Err(Problem::Waiting("the source's high watermark is behind the mirrored log".to_owned()))
         }
         fork => Ok(fork),
     }
 }
 
-/// Checks that the source's deletions cannot remove records that only this cluster ever had.
+/// Checks that following the source's deletions cannot remove records that only this cluster ever had.
 ///
-/// A log forgets the epochs of its deleted records. So if `fork` is not after the source's start, the logs
-/// may have differed anywhere before it.
+/// A log forgets the epochs of its deleted records, so if `fork` is not after the source's log start offset,
+/// the logs may have diverged anywhere before it.
 fn check_comparable(
     terms: &Terms,
     local: &CopiedLog,
@@ -314,7 +326,7 @@ fn check_comparable(
     Ok(())
 }
 
-/// True if the log may be replaced by one that begins at the source's start.
+/// True if the local log may be replaced by an empty one that begins at the source's log start offset.
 fn may_restart(terms: &Terms, local: &CopiedLog, source: &SourceLog) -> Result<bool, Problem> {
     let is_blank = local.start == local.end && local.epochs.latest().is_none();
     if is_blank || source.start <= local.end {

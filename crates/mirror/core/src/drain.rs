@@ -1,6 +1,8 @@
-//! Decides when a planned switch loses and repeats nothing.
+//! Decides when a planned cutover can proceed without losing or repeating records.
 //!
-//! The source cannot be locked. So it must show the same offsets in two rounds, some time apart.
+//! The mirror cannot block writes at the source. Instead, the brokers are polled in rounds, and the cutover
+//! waits until everything is copied and the source has reported the same offsets in two rounds that are some
+//! time apart.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +10,14 @@ use ottla_types::{Millis, MirrorState, NodeId, Offset};
 
 use crate::{GroupState, GroupStatus, PartitionStatus, Status};
 
-/// Milliseconds for which the source must not change. A slower producer is only reported after the switch.
+/// Milliseconds for which the source must not change. A producer that writes less often is only detected
+/// after the cutover.
 const QUIET_MS: i64 = 1_000;
 
-/// The metadata on which all brokers of the source must agree, before its ends count.
+/// The metadata on which all brokers of the source must agree before its end offsets are trusted.
 ///
-/// A Kafka broker that is cut off from its controller goes on with its old metadata and its old log ends.
-/// Leader epochs are left out, because brokers of different versions may show different ones.
+/// A Kafka broker that is isolated from its controller keeps serving its stale metadata and its stale end
+/// offsets. Leader epochs are not compared, because brokers of different versions may report different ones.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SourceLeaders {
     /// The running brokers.
@@ -24,31 +27,32 @@ pub struct SourceLeaders {
 }
 
 impl SourceLeaders {
-    /// Checks the answer of one of the brokers.
+    /// Checks that the metadata from one of the brokers agrees with this one.
     ///
     /// # Errors
-    /// The reason why the switch must wait.
+    /// The reason why the cutover must wait.
     pub fn confirm(&self, answer: &Self) -> Result<(), String> {
-        let text = "the source's brokers disagree about its brokers or leaders. If that lasts, stop the \
-                    broker that is cut off from its controller";
+        let text = "the source's brokers disagree about its brokers or leaders. If this persists, stop the \
+                    broker that is isolated from its controller";
         if self == answer { Ok(()) } else { Err(text.to_owned()) }
     }
 }
 
-/// The answers of one round, in the order of their queries.
+/// The responses of one round, in the order in which their queries are sent.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
-    /// The answer to `CopyTopics`.
+    /// The response to `CopyTopics`.
     pub topics: Status,
-    /// The answers to `CopyOffsets`.
+    /// The merged responses to `CopyOffsets`.
     pub offsets: Status,
-    /// The answers to `Measure`.
+    /// The merged responses to `Measure`.
     pub logs: Status,
 }
 
 impl Round {
     fn check(&self) -> Result<(), String> {
-        // A failure names its remedy, and the notes may be only its consequences.
+        // Report failed partitions first, because their messages include a remedy, and the notes may only be
+        // their consequences.
         for (topic, _, index, partition) in self.logs.partitions() {
             if let Some(failure) = partition.and_then(|it| it.problem.as_ref()).filter(|it| it.is_failure()) {
                 return Err(format!("{topic}-{index}: {failure}"));
@@ -58,10 +62,10 @@ impl Round {
         if let Some(note) = notes.find(|note| note.is_error) {
             return Err(note.text.clone());
         }
-        // The broker that has added a topic or a partition may be the only one that knows it yet.
+        // The broker that has added a topic or a partition may still be the only one that knows about it.
         for (topic, state, index, _) in self.topics.partitions().chain(self.logs.partitions()) {
             let checked = match state {
-                MirrorState::Starting => Err("the topic is not a copy yet. See --describe".to_owned()),
+                MirrorState::Starting => Err("the topic is not mirrored yet. See --describe".to_owned()),
                 MirrorState::Mirroring => check_partition(self.logs.partition(topic, index)),
                 MirrorState::Paused => Err("the topic is paused. Use --resume".to_owned()),
                 MirrorState::Stopping | MirrorState::Stopped => Ok(()),
@@ -95,18 +99,18 @@ fn check_partition(partition: Option<&PartitionStatus>) -> Result<(), String> {
     })
 }
 
-/// The rounds of one planned switch.
+/// Tracks across the rounds of one planned cutover for how long the source has been unchanged.
 #[derive(Debug, Default)]
 pub struct Drain {
-    /// The offsets of the last round, and the end of the first round that had them.
+    /// The offsets of the last round, and the time at which the first round with these offsets ended.
     quiet: Option<(Vec<Offset>, Vec<GroupStatus>, Millis)>,
 }
 
 impl Drain {
-    /// Judges a round that has run from `began` to `ended`.
+    /// Evaluates a round that ran from `began` to `ended`.
     ///
     /// # Errors
-    /// The first reason why the switch must wait.
+    /// The first reason why the cutover must wait.
     pub fn judge(&mut self, round: &Round, began: Millis, ended: Millis) -> Result<(), String> {
         let before = self.quiet.take();
         round.check()?;

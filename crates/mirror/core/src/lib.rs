@@ -1,14 +1,15 @@
-//! Rules of mirrors, which copy another cluster with its offsets (KIP-1279, docs/adr/0079). Pure: no I/O, no
-//! clock. The settings and the stored state of a mirror are in `ottla-mirror-state`.
+//! The pure logic of mirrors, which copy the topics of another cluster and preserve their offsets (KIP-1279,
+//! docs/adr/0079). This crate has no I/O and no clock. The settings and the stored state of a mirror are in
+//! `ottla-mirror-state`.
 //!
 //! | Module | Concern |
 //! |---|---|
 //! | `query`, `status` | the JSON of the private API OttlaMirror |
 //! | `cursor`, `problem` | the batches that a partition accepts, and the reasons why it waits |
 //! | `progress` | the lag of a partition |
-//! | `topics`, `acls` | the topics, configs and ACLs that follow the source |
-//! | `drain` | the conditions of a planned switch |
-//! | `switch` | the topics that become writable |
+//! | `topics`, `acls` | the topics, configs and ACLs that are copied from the source |
+//! | `drain` | the conditions for a planned cutover |
+//! | `switch` | the topics that become writable in a cutover |
 
 pub mod acls;
 mod cursor;

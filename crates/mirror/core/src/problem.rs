@@ -1,6 +1,6 @@
-//! Reasons why a partition is not copied.
+//! Reasons why a partition is not being mirrored.
 //!
-//! No problem is stored. Each leader finds it again, so it ends as soon as its cause does.
+//! Problems are never persisted. Each leader detects them anew, so a problem ends as soon as its cause does.
 
 use std::ops::Range;
 
@@ -8,18 +8,18 @@ use ottla_mirror_state::Consent;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-const COPY_ANEW: &str = "Keep the copy with --stop, or delete the topic here to copy it anew";
+const COPY_ANEW: &str = "Keep the local records with --stop, or delete the topic here to mirror it again";
 
-/// The cause, with the remedy in its text.
+/// The reason why a partition is not being mirrored. The message includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows the meaning of its fields")]
 pub enum Problem {
     #[error("the leader waits for the source, to compare both logs")]
     Unchecked,
-    #[error("a transaction of this cluster is open. The copy begins after its commit, abort or timeout")]
+    #[error("a transaction of this cluster is open. Mirroring begins after its commit, abort or timeout")]
     OwnTransaction,
     #[error(
-        "the copy begins when the source answers, and all partitions of the topic have a leader and have \
+        "mirroring begins when the source answers, and all partitions of the topic have a leader and have \
          replicated the ends of their transactions"
     )]
     Starting,
@@ -62,14 +62,14 @@ pub enum Problem {
     )]
     Settled(Offset),
     #[error(
-        "the source has deleted the offsets {end} to {}, which the copy lacks. Keep the copy with --stop. \
-         Or go on with --recover --skip. If retention follows the source, that also deletes all \
-         earlier records here",
+        "the source has deleted the offsets {end} to {}, which were not mirrored yet. Keep the local records \
+         with --stop. Or continue with --recover --skip. If retention follows the source, that also deletes \
+         all earlier records here",
         start - 1
     )]
     Expired { end: Offset, start: Offset },
     #[error(
-        "the source has compacted offset {offset} while the copy may have been behind for longer than \
+        "the source has compacted offset {offset} while the mirror may have been behind for longer than \
          delete.retention.ms. Deleted keys could stay here. {COPY_ANEW}. Or accept that with --recover --skip"
     )]
     Compacted { offset: Offset, source_end: Offset },
@@ -78,10 +78,10 @@ pub enum Problem {
          transaction. {COPY_ANEW}"
     )]
     LostOutcome(Offset),
-    #[error("the source's batch at offset {0} is damaged: {1}. Let another replica lead it at the source")]
+    #[error("the source's batch at offset {0} is corrupt: {1}. Let another replica lead it at the source")]
     Damaged(Offset, String),
     #[error(
-        "the source's batch at offset {0} has a format of before Kafka 0.11. Delete such records at the \
+        "the source's batch at offset {0} has a format older than Kafka 0.11. Delete such records at the \
          source, or use MirrorMaker for this topic"
     )]
     OldFormat(Offset),
@@ -104,7 +104,8 @@ impl Problem {
         )
     }
 
-    /// True for a failure at one place of the log. It is no sign of another topic with the same name.
+    /// True for a failure that concerns specific offsets, and so does not suggest that the source has a
+    /// different topic with the same name.
     pub fn concerns_records(&self) -> bool {
         self.is_failure()
             && !matches!(self, Self::Denied | Self::Missing | Self::Recreated | Self::Differs(_))
@@ -119,7 +120,7 @@ impl Problem {
         }
     }
 
-    /// Returns the consent of `--recover --truncate`, if the partition would go on with it.
+    /// Returns the consent that `--recover --truncate` stores, if it would let the partition continue.
     pub fn consent_to_truncate(&self) -> Option<Consent> {
         match *self {
             Self::Diverged { fork, epoch, .. } | Self::Uncompared { fork, epoch, .. } => {
@@ -129,10 +130,10 @@ impl Problem {
         }
     }
 
-    /// Returns the consent of `--recover --skip`, if the partition would go on with it.
+    /// Returns the consent that `--recover --skip` stores, if it would let the partition continue.
     pub fn consent_to_skip(&self) -> Option<Consent> {
         match *self {
-            // The source has other records at the last offsets, and only a truncation removes ours.
+            // The source has different records at our last offsets, and only a truncation removes ours.
             Self::Uncompared { start, end, .. } if start < end => None,
             Self::Expired { start: to, .. }
             | Self::Uncompared { start: to, .. }

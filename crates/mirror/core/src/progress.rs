@@ -1,13 +1,13 @@
-//! A leader's knowledge of how far one copy is behind its source. All times are of the wall clock.
+//! Tracks on the leader how far a mirrored partition is behind its source. All times are wall-clock times.
 
 use ottla_types::{Millis, Offset};
 
 use crate::{PartitionStatus, Problem};
 
-/// Age in milliseconds after which the source's end offset is out of date. The lag is unknown then.
+/// Age in milliseconds after which the source's end offset is stale, and the lag is reported as unknown.
 const FRESH_MS: i64 = 15_000;
 
-/// The progress of one partition. It outlasts connections, but not the leader.
+/// The progress of one partition. It survives reconnections, but not a change of leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// `None` while batches are copied.
@@ -16,15 +16,16 @@ pub struct Progress {
     fork: Option<Offset>,
     /// The source's high watermark, and the time at which it was seen.
     source_end: Option<(Offset, Millis)>,
-    /// True if the copy has waited since then. A switch hides the problem, but the lag stays unknown.
+    /// True if the partition has been waiting since `source_end` was seen. A cutover hides the problem, but
+    /// the lag must stay unknown.
     is_outdated: bool,
-    /// An earlier value of `source_end` that the copy has not reached yet.
+    /// An earlier value of `source_end` that the local log has not reached yet.
     goal: Option<(Offset, Millis)>,
     /// The last goal that the leader's log has reached.
     reached: Option<(Offset, Millis)>,
     /// Timestamp of the last copied batch.
     pub(crate) last_timestamp: Option<Millis>,
-    /// Time at which this leader has found the log without any batch.
+    /// Time at which this leader last found the log without any batch.
     pub(crate) blank_at: Option<Millis>,
 }
 
@@ -45,20 +46,20 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Notes why nothing is copied. Returns the previous problem.
+    /// Records why mirroring has stalled. Returns the previous problem.
     pub fn stalled(&mut self, problem: Problem) -> Option<Problem> {
         self.fork = problem.fork().or(self.fork);
         self.is_outdated |= matches!(problem, Problem::Waiting(_));
         self.problem.replace(problem)
     }
 
-    /// Notes the source's high watermark.
+    /// Records the source's high watermark.
     pub fn saw(&mut self, source_end: Offset, now: Millis) {
         self.source_end = Some((source_end, now));
         self.is_outdated = false;
     }
 
-    /// Notes that the copy equals the source up to `end`.
+    /// Records that the local log equals the source's up to `end`.
     pub(crate) fn reached(&mut self, end: Offset, source_end: Offset, now: Millis) {
         self.problem = None;
         self.fork = None;
@@ -77,14 +78,16 @@ impl Progress {
         self.reached
     }
 
-    /// Estimates the beginning of the lag. A new leader knows only the timestamp of its last batch.
+    /// Estimates since when the partition has been behind. A new leader knows only the timestamp of its last
+    /// batch.
     fn behind_since(&self, now: Millis) -> Option<Millis> {
         self.reached
             .map(|(_, time)| time)
             .max(self.last_timestamp.filter(|time| (0..=now.0).contains(&time.0)))
     }
 
-    /// Fills in the fork, the source's end and the lag. `status` already has the copy's offset and problem.
+    /// Fills in the divergence offset, the source's end offset and the lag. `status` must already have the
+    /// partition's offset and problem.
     pub fn describe(&self, status: &mut PartitionStatus, now: Millis) {
         status.fork = self.fork;
         let Some((source_end, seen_at)) = self.source_end else { return };

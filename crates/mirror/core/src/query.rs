@@ -1,4 +1,4 @@
-//! The request of OttlaMirror. It has no `Debug`, because settings hold secrets.
+//! The body of an OttlaMirror request. It does not implement `Debug`, because settings contain secrets.
 
 use std::collections::BTreeSet;
 
@@ -6,30 +6,31 @@ use ottla_mirror_state::Values;
 use ottla_types::Offset;
 use serde::{Deserialize, Serialize};
 
-/// A request to one broker. The answer is a list of [`Status`](crate::Status).
+/// A request to one broker. The response is a list of [`Status`](crate::Status).
 #[derive(Serialize, Deserialize)]
 pub struct Query {
     /// Name of the mirror. Empty for all.
     pub mirror: String,
-    /// The work before the answer.
+    /// What the broker does before it responds.
     pub action: Action,
 }
 
-/// Work of a broker for a mirror.
+/// An operation that a broker performs for a mirror.
 #[derive(Serialize, Deserialize)]
 pub enum Action {
-    /// None. Only this action is allowed without Alter on the cluster.
+    /// Only reports the status. This is the only action that does not require Alter on the cluster.
     Describe,
-    /// Tries settings that are not stored yet.
+    /// Tests settings that are not stored yet.
     Check(Values),
     /// Copies topics, configs and ACLs now.
     CopyTopics,
     /// Copies the offsets of this broker's groups now.
     CopyOffsets,
-    /// Asks the source for its end offsets, and secures the copies that have reached them.
+    /// Requests the source's end offsets, and waits until the partitions that have reached them are
+    /// replicated and synced.
     Measure,
-    /// Writes and secures the markers of these stopping topics.
+    /// Writes the cutover markers of these stopping topics, and waits until they are replicated and synced.
     EndCopy(BTreeSet<String>),
-    /// Moves the offsets of this broker's groups back to these ends of partitions.
+    /// Lowers the committed offsets of this broker's groups to at most these partition end offsets.
     LowerOffsets(Vec<(String, i32, Offset)>),
 }

@@ -1,10 +1,11 @@
-//! The states that the tool and the console show (docs/mirrors.md).
+//! The states of partitions and groups as `kafka-cluster-mirrors` and the console display them
+//! (docs/mirrors.md).
 
 use ottla_types::MirrorState;
 
 use crate::{GroupState, PartitionStatus, Status};
 
-/// A partition as it is shown.
+/// One partition in the displayed table.
 pub struct Row<'a> {
     /// Name of the topic.
     pub topic: &'a str,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Problem;
 
-/// The report of one broker, or the sum of several.
+/// The report of one broker, or the merged reports of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// Name of the mirror.
@@ -24,9 +24,10 @@ pub struct Status {
     pub writable: BTreeSet<String>,
     /// The groups with offsets in the topics.
     pub groups: Vec<GroupStatus>,
-    /// The partitions of `__consumer_offsets`. True if the query's action has covered its groups.
+    /// The partitions of `__consumer_offsets`, each with true if the query's action has processed all its
+    /// groups.
     pub group_partitions: BTreeMap<i32, bool>,
-    /// Everything else that is not copied.
+    /// Errors and warnings about everything else that is not copied.
     pub notes: BTreeSet<Note>,
 }
 
@@ -50,7 +51,8 @@ impl TopicStatus {
         self.partitions.iter().all(|partition| partition.as_ref().is_some_and(holds))
     }
 
-    /// Returns the end of each partition's copy. It is 0 if the leader has not reported.
+    /// Returns the end offset of the mirrored records in each partition. It is 0 if the leader has not
+    /// reported.
     pub fn ends(&self) -> Vec<Offset> {
         self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
     }
@@ -72,7 +74,8 @@ impl TopicStatus {
 pub struct PartitionStatus {
     /// Epoch of the leader.
     pub leader_epoch: LeaderEpoch,
-    /// The end of the committed copy. After the switch, the end of the copied records.
+    /// The offset up to which mirrored records are committed. After the cutover, the end of the mirrored
+    /// records.
     pub offset: Offset,
     /// Leader epoch of the last committed batch; -1 if there is none.
     pub last_epoch: LeaderEpoch,
@@ -80,31 +83,34 @@ pub struct PartitionStatus {
     pub source_offset: Option<Offset>,
     /// Milliseconds since that end was seen.
     pub source_age_ms: Option<i64>,
-    /// Offsets that the copy lacks. `None` if that is unknown.
+    /// Number of offsets that are not mirrored yet. `None` if that is unknown.
     pub lag: Option<i64>,
-    /// Milliseconds since the copy had all records. `None` if that is unknown.
+    /// Milliseconds since the partition was last caught up. `None` if that is unknown.
     pub lag_ms: Option<i64>,
-    /// `None` unless the partition should be copied, and is not.
+    /// The reason why the partition is not being mirrored, if it should be.
     pub problem: Option<Problem>,
-    /// The last [`Problem::fork`], unless the logs were equal since. It outlasts an outage of the source.
+    /// The last [`Problem::fork`], unless the logs have been found equal since. It is kept during an outage
+    /// of the source.
     pub fork: Option<Offset>,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
-    /// True if the query's action has found nothing missing, and has secured the log.
+    /// True if the query's action has found nothing missing, and the log is replicated and synced.
     pub is_complete: bool,
     /// See [`CopiedLog::is_sealed`](ottla_replica_core::CopiedLog::is_sealed).
     pub is_sealed: bool,
     /// [`Progress::complete_at`](crate::Progress::complete_at) in milliseconds, if it should be stored.
     pub complete_at: Option<(Offset, i64)>,
-    /// First offset and producer of the transactions that this leader has aborted for the switch.
+    /// First offset and producer id of each transaction that this leader has aborted for the cutover.
     pub aborted: Vec<(Offset, ProducerId)>,
 }
 
 impl PartitionStatus {
-    /// Returns the offset and epoch to store for a commit of the source. `None` if the logs may differ.
+    /// Returns the offset and leader epoch to store for an offset that a group has committed at the source.
+    /// `None` if the logs may differ.
     ///
-    /// Beyond the copy, a group would skip the first records after a switch. With an epoch that the log has
-    /// not reached, a consumer would wait.
+    /// The offset is capped at the end of the mirrored records, because the group would otherwise skip the
+    /// first records written after a cutover. An epoch that the log has not reached is dropped, because a
+    /// consumer would wait for it.
     pub fn clamp(&self, offset: Offset, epoch: LeaderEpoch) -> Option<(Offset, LeaderEpoch)> {
         let is_known = offset <= self.offset && epoch <= self.last_epoch;
         self.problem.is_none().then_some((offset.min(self.offset), if is_known { epoch } else { -1 }))
@@ -112,7 +118,8 @@ impl PartitionStatus {
 
     /// Returns the state of a group that has committed `offset` at the source.
     pub fn group_state(&self, offset: Offset, has_members: bool) -> GroupState {
-        // No copy ever reaches an offset beyond the source's own end.
+        // An offset beyond the source's own end can never be reached, so a group is not behind if there is no
+        // lag.
         if offset > self.offset && self.lag != Some(0) {
             GroupState::Behind
         } else if has_members && offset < self.offset {
@@ -136,7 +143,7 @@ pub struct GroupStatus {
     pub offset_sum: i64,
 }
 
-/// Tells whether a group can continue in this cluster.
+/// Whether a group is ready to continue in this cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum GroupState {
     /// It has the same offsets here.
@@ -145,18 +152,18 @@ pub enum GroupState {
     Local,
     /// It has members and unread records at the source, or offsets in an open transaction.
     Active,
-    /// The copy has not reached its offsets. It would repeat records here.
+    /// The mirror has not reached the group's offsets yet, so the group would read records twice here.
     Behind,
 }
 
-/// Something that is not copied, with the remedy.
+/// A message about something that is not copied, including the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Note {
     /// `None` if it concerns all topics.
     pub topic: Option<String>,
     /// A sentence.
     pub text: String,
-    /// True if a planned switch must wait for it.
+    /// True if it blocks a planned cutover.
     pub is_error: bool,
 }
 
@@ -173,7 +180,8 @@ impl Note {
 }
 
 impl Status {
-    /// Adds the report of another broker. A topic keeps the earlier state, and a partition the later leader.
+    /// Merges in the report of another broker. If the reports disagree, the earlier state of a topic wins,
+    /// and for a partition the leader with the higher epoch.
     pub fn merge(&mut self, other: Self) {
         self.name = other.name;
         self.servers = other.servers;
@@ -207,7 +215,7 @@ impl Status {
         })
     }
 
-    /// Returns the change that begins the planned switch of these topics, at their reported ends.
+    /// Returns the change that begins the planned cutover of these topics at their reported end offsets.
     pub fn stop_at_ends(&self, names: Vec<String>) -> Change {
         let topics = names.into_iter().filter_map(|name| {
             let ends = self.topics.get(&name)?.ends();

@@ -1,4 +1,5 @@
-//! Decides how the switch of each topic goes on. The topics are always from before the queries.
+//! Decides from the brokers' responses how the cutover of each topic continues. The `topics` arguments must
+//! have been read from the metadata before the queries were sent.
 
 use std::collections::BTreeSet;
 
@@ -7,19 +8,21 @@ use ottla_types::{LeaderEpoch, MirrorState, Offset};
 
 use crate::{Status, TopicStatus};
 
-/// The stopping topics, after a comparison with their drained ends.
+/// The stopping topics, split by whether their logs still reach the end offsets that the drain stored.
 ///
-/// Markers would keep a canceled copy from going on. So no leader writes one before all have reported.
+/// Cutover markers would prevent a topic from being mirrored again if its cutover is canceled, so no leader
+/// writes one before all leaders have reported.
 #[derive(Debug, Default)]
 pub struct Compared {
-    /// The topics that have lost records since their drain, with their first own epochs, for `Cancel`.
+    /// The topics that have lost records since their drain, each with its first local leader epoch, for
+    /// `Cancel`.
     pub shortened: Vec<(String, LeaderEpoch)>,
     /// The topics for `EndCopy`.
     pub intact: BTreeSet<String>,
 }
 
 impl Compared {
-    /// Judges the joined answers to `Describe`.
+    /// Evaluates the merged responses to `Describe`.
     pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
         let mut compared = Self::default();
         for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {
@@ -36,17 +39,18 @@ impl Compared {
     }
 }
 
-/// The topics whose leaders have all ended their copies.
+/// The topics whose leaders have all completed `EndCopy`.
 #[derive(Debug, Default)]
 pub struct Ended {
     /// The ends of their partitions, for `LowerOffsets`.
     pub ends: Vec<(String, i32, Offset)>,
-    /// The topics with their first own epochs, for `Finish`. First [note](Self::lowered) all answers.
+    /// The topics for `Finish`, each with its first local leader epoch. Only valid after all responses to
+    /// `LowerOffsets` have been passed to [`lowered`](Self::lowered).
     pub ready: Vec<(String, LeaderEpoch)>,
 }
 
 impl Ended {
-    /// Judges the joined answers to `EndCopy`.
+    /// Evaluates the merged responses to `EndCopy`.
     pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
         let mut ended = Self::default();
         for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {
@@ -60,7 +64,7 @@ impl Ended {
         ended
     }
 
-    /// Notes the joined answers to one `LowerOffsets`.
+    /// Evaluates the merged responses to one `LowerOffsets`.
     ///
     /// # Errors
     /// The reason why no topic may become writable yet.
@@ -68,21 +72,23 @@ impl Ended {
         if !answers.covers_all_groups() {
             return Err("a group coordinator of this cluster is not ready".to_owned());
         }
-        // A broker that has not seen the switch yet may still copy offsets.
+        // A broker that has not seen the cutover yet may still copy offsets.
         self.ready
             .retain(|(name, _)| answers.topics.get(name).is_some_and(|it| !it.state().precedes_switch()));
         Ok(())
     }
 }
 
-/// Returns the reports about a topic and its first own epoch, if all leaders have seen its switch.
+/// Returns the leaders' reports about a topic and its first local leader epoch, if all leaders have seen its
+/// cutover.
 fn current_leaders<'a>(copy: &MirroredTopic, answers: &'a Status) -> Option<(&'a TopicStatus, LeaderEpoch)> {
     let leaders = answers.topics.get(&*copy.topic.name)?;
     copy.own_epoch.filter(|epoch| are_current(leaders, *epoch)).map(|epoch| (leaders, epoch))
 }
 
 fn are_current(leaders: &TopicStatus, own_epoch: LeaderEpoch) -> bool {
-    // A leader with a lower epoch reports a canceled switch, and may copy again.
+    // A leader with a lower epoch is reporting an earlier cutover that was canceled, and may resume
+    // mirroring.
     leaders.state() == MirrorState::Stopping && leaders.lowest(|it| Some(it.leader_epoch)) >= Some(own_epoch)
 }
 

@@ -1,4 +1,5 @@
-//! The topics and configs that follow the source.
+//! Decides which configs are copied from the source, and builds the requests that create and update mirror
+//! topics.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use ottla_metadata::ConfigValues;
 use ottla_mirror_state::{Settings, TopicCopy, Values};
 use ottla_types::{LeaderEpoch, NodeId, TopicId};
 
-/// Keys that are copied even if the source's brokers set them. Another default would lose or refuse records.
+/// Configs that are copied even if the topic only inherits them from the source's brokers, because a
+/// different default here would lose or reject records.
 const ALWAYS: &[&str] = &[
     "cleanup.policy",
     "delete.retention.ms",
@@ -27,19 +29,20 @@ pub struct SourceTopic {
     pub leaders: BTreeMap<i32, (NodeId, LeaderEpoch)>,
 }
 
-/// The configs that a copy must have.
+/// The configs that a mirror topic must have.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CopiedConfigs {
     values: Values,
-    /// Keys of the source's topic that this cluster does not accept.
+    /// Configs of the source's topic that this cluster does not accept.
     pub skipped: Vec<String>,
 }
 
 impl CopiedConfigs {
-    /// Chooses among the source's values in effect. Each comes with true if the topic itself sets it.
+    /// Selects the configs to copy. Each entry has a name, its effective value at the source, and true if it
+    /// is set on the topic itself.
     ///
     /// # Errors
-    /// The source has not told how long it keeps the records.
+    /// The source has not reported how long it retains the records.
     pub fn choose(settings: &Settings, entries: &[(&str, &str, bool)]) -> Result<Self, String> {
         let mut configs = Self::default();
         for &(key, text, is_own) in entries {
@@ -52,12 +55,12 @@ impl CopiedConfigs {
         }
         let lacks = |key: &&str| settings.selects_config(key) && !configs.values.contains_key(*key);
         match ["cleanup.policy", "retention.ms"].into_iter().find(lacks) {
-            Some(key) => Err(format!("the source names no valid {key}. Add it to topic.properties.exclude")),
+            Some(key) => Err(format!("the source has no valid {key}. Add it to topic.properties.exclude")),
             None => Ok(configs),
         }
     }
 
-    /// Returns the changes for a copy that has the values `local`.
+    /// Returns the config changes for a mirror topic that currently has the values `local`.
     pub fn changes(&self, settings: &Settings, local: &ConfigValues) -> Vec<(String, Option<String>)> {
         let set = self
             .values
@@ -79,7 +82,7 @@ impl SourceTopic {
         i32::try_from(self.leaders.len()).unwrap_or(i32::MAX)
     }
 
-    /// Returns the request that updates a copy of this topic.
+    /// Returns the request that updates the mirror topic for this source topic.
     pub fn update(&self, name: &str, configs: Vec<(String, Option<String>)>) -> TopicCopy {
         TopicCopy {
             name: name.to_owned(),
@@ -93,7 +96,7 @@ impl SourceTopic {
         }
     }
 
-    /// Returns the request that creates a copy of this topic.
+    /// Returns the request that creates the mirror topic for this source topic.
     pub fn creation(&self, name: &str, settings: &Settings, configs: &CopiedConfigs) -> TopicCopy {
         let mut changes = configs.changes(settings, &ConfigValues::new());
         let is_compacted = configs.values.get("cleanup.policy").is_some_and(|it| it.contains("compact"));

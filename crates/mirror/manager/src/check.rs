@@ -1,4 +1,5 @@
-//! Tries the settings of a mirror before they are stored: the login, all addresses, and the rights.
+//! Tests the settings of a mirror before they are stored: authentication, the addresses of all brokers, and
+//! permissions.
 
 use futures::future::join_all;
 use ottla_client::{FetchOptions, Position};
@@ -11,7 +12,7 @@ use crate::{
     source::{Source, SourceView},
 };
 
-/// Most topics in one Fetch that tests the right to read. Further ones get another request.
+/// Maximum number of topics in one Fetch that tests the permission to read. Longer lists are split.
 const MAX_TRIED: usize = 200;
 
 /// Returns the source's cluster id, the selected topics, and a note for each obstacle.
@@ -19,13 +20,14 @@ pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorParts) -> R
     let source = Source::open(name, values, parts)?;
     let view = source.view(None).await?;
     let mut status = Status { cluster_id: view.cluster_id.clone(), ..Status::default() };
-    // Many compose files have the same cluster id, so the id alone proves nothing.
+    // Many Docker Compose files use the same cluster id, so an equal id alone does not prove that the source
+    // is this cluster.
     let image = parts.image.get();
     let is_own = |address| {
         image.brokers.values().flat_map(|it| &it.listeners).any(|it| (it.host.clone(), it.port) == address)
     };
     if *view.cluster_id == *parts.cluster_id && view.brokers.iter().any(|it| is_own(it.address.clone())) {
-        return Err("bootstrap.servers leads to this cluster itself. Name the source".to_owned());
+        return Err("bootstrap.servers points to this cluster itself. Set it to the source".to_owned());
     }
     for listed in join_all(view.brokers.iter().map(|broker| source.groups(broker.id))).await {
         listed?;
@@ -49,9 +51,10 @@ pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorParts) -> R
     Ok(status)
 }
 
-/// Returns a note for each topic that the user may not read. Any broker tells that, also without a replica.
+/// Returns a note for each topic that the user may not read. Any broker checks the permission, even if it has
+/// no replica of the topic.
 async fn unreadable(view: &SourceView, names: &[&str]) -> Result<Vec<Note>, String> {
-    let broker = view.brokers.first().ok_or("the source names no running broker")?;
+    let broker = view.brokers.first().ok_or("the source reports no running broker")?;
     let beyond = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
     let fetched = view.source.client.fetch(broker.id, beyond, FetchOptions::default()).await;
     let fetched = fetched.map_err(|error| format!("cannot fetch from the source: {error}"))?;
@@ -62,13 +65,14 @@ async fn unreadable(view: &SourceView, names: &[&str]) -> Result<Vec<Note>, Stri
 }
 
 impl MirrorParts {
-    /// Checks that this number of copied ACLs would have an effect.
+    /// Checks that this cluster has an authorizer if there are any ACLs to copy, because they would otherwise
+    /// have no effect.
     pub(crate) fn check_authorizer(&self, acls: usize) -> Result<(), String> {
         if acls == 0 || self.replicas.config().authorizer.is_enabled {
             return Ok(());
         }
         let text = "the source has ACLs, but this cluster has no authorizer. Set authorizer.class.name. Or set \
-                    acls.include= in the mirror, so that every client can read the copies";
+                    acls.include= in the mirror, so that every client can read the mirror topics";
         Err(text.to_owned())
     }
 }

@@ -1,7 +1,9 @@
-//! Copies batches from one broker of the source, as a consumer with `read_uncommitted`.
+//! Fetches batches from one broker of the source, like a consumer with `read_uncommitted`, and appends them
+//! to the local leaders.
 //!
-//! The followers' core keeps the session, and shares a response among the partitions. It has only the
-//! partitions with a cursor.
+//! The fetcher reuses the core of the follower fetcher, which manages the fetch session and divides the size
+//! of a response among the partitions. A partition is assigned to that core only while it has a cursor, which
+//! it gets when its log has been compared with the source's (`align`).
 
 mod align;
 mod message;
@@ -33,17 +35,18 @@ use crate::{
     source::Source,
 };
 
-/// Pause before a partition is compared again.
+/// Backoff before the logs of a partition are compared again.
 const RETRY: Backoff = Backoff::from_millis(50, 3_000);
-/// Milliseconds between two updates of the partitions without news.
+/// Milliseconds between two progress updates for the partitions without new data.
 const UPKEEP_MS: i64 = 1_000;
-/// Longest wait of the source in milliseconds, while a partition waits for its followers.
+/// Maximum fetch wait in milliseconds while a partition is waiting for its followers to catch up.
 const HELD_WAIT_MS: i64 = 100;
-/// Pause in milliseconds after a response without records. A faulty source may answer at once.
+/// Pause in milliseconds after a response without records, because a misbehaving source may respond without
+/// waiting.
 const IDLE_MS: i32 = 10;
-/// Longest pause in milliseconds that the source's quota can demand.
+/// Maximum throttle time in milliseconds that is accepted from the source's quota.
 const MAX_THROTTLE_MS: i32 = 60_000;
-/// Bytes of a response from which its appends leave the worker thread.
+/// Response size in bytes from which the appends run as blocking work, off the async worker thread.
 const LONG_RESPONSE: usize = 1 << 20;
 
 /// A partition to copy.
@@ -52,7 +55,8 @@ pub(crate) struct Job {
     pub(crate) led: Arc<Led>,
     pub(crate) terms: Terms,
     pub(crate) source_id: TopicId,
-    /// Epoch of the source's leader. With it, each election there causes an error, and so a new cursor.
+    /// Epoch of the source's leader. It is sent with each fetch, so that every election at the source causes
+    /// an error and thus a new cursor.
     pub(crate) source_epoch: LeaderEpoch,
 }
 
@@ -60,7 +64,8 @@ impl Job {}
 
 impl PartialEq for Job {
     fn eq(&self, other: &Self) -> bool {
-        // This leader has reported a later time itself, so that needs no new cursor.
+        // `complete_at` is ignored, because this leader has itself reported the later time, which needs no
+        // new cursor.
         let terms = |job: &Self| Terms { complete_at: None, ..job.terms };
         let facts = |job: &Self| (Arc::as_ptr(&job.led), terms(job), job.source_id, job.source_epoch);
         facts(self) == facts(other)
@@ -92,11 +97,11 @@ pub(crate) struct Fetcher {
     core: Core,
     entries: HashMap<TopicPartitionId, Entry>,
     names: Names,
-    /// The partitions without a cursor, with the time of their next comparison.
+    /// The partitions without a cursor, each with the time at which its logs are compared next.
     unaligned: HashMap<TopicPartitionId, Millis>,
-    /// The partitions that wait for their followers.
+    /// The partitions that are not fetched until their followers have caught up.
     held: HashSet<TopicPartitionId>,
-    /// The partitions that need a leader epoch above these.
+    /// The partitions whose leader epoch must be raised above the given one.
     low_epochs: Vec<(String, i32, LeaderEpoch)>,
     next_upkeep: Millis,
 }
@@ -182,7 +187,8 @@ impl Fetcher {
             self.core.remove(key);
             self.unaligned.remove(key);
         }
-        // A new session needs no names of the removed partitions.
+        // Start a new fetch session, so that the names of the removed partitions are not needed to forget
+        // them.
         self.core.interrupted(now);
         let settings = &self.source.settings;
         let memory = self.link.parts.replicas.config().memory.of(MemoryPart::Followers);
@@ -210,7 +216,7 @@ impl Fetcher {
         };
         let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
         let bytes = self.apply(response);
-        // A throttled response leaves out the partitions that have news.
+        // A throttled response omits partitions even if they have new data, so it does not confirm them.
         if throttle_ms == 0 && self.next_upkeep <= now {
             self.next_upkeep = now.plus(UPKEEP_MS);
             self.upkeep();
@@ -230,7 +236,7 @@ impl Fetcher {
         *until - now
     }
 
-    /// Returns the bytes of all records.
+    /// Appends the records of a response, and returns their total size in bytes.
     fn apply(&mut self, response: FetchResponse) -> usize {
         let partitions = self.names.partitions(response);
         let sizes = partitions.iter().filter_map(|(key, data)| Some((*key, data.records.as_ref()?.len())));
@@ -284,7 +290,8 @@ impl Fetcher {
             cursor.check_first(&records)?;
         }
         cursor.confirm(&mut progress.lock(), wall);
-        // The source would have refused a fetch below its start.
+        // Ignore a log start offset above the fetch offset, because the source would have rejected such a
+        // fetch.
         if data.log_start_offset <= cursor.fetch_offset() {
             *source_start = data.log_start_offset;
         }
@@ -292,7 +299,8 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Confirms the partitions that a session leaves out, and deletes what the source has deleted.
+    /// Confirms the progress of the partitions that incremental fetch responses omit, and deletes the records
+    /// that the source has deleted.
     fn upkeep(&self) {
         let wall = self.link.parts.clock.wall();
         for (key, Entry { job, cursor, source_start, .. }) in &self.entries {
@@ -306,7 +314,7 @@ impl Fetcher {
         }
     }
 
-    /// Ends all cursors, because the source may have restarted with other logs.
+    /// Drops all cursors, because the source may have restarted with different logs.
     fn fail_all(&mut self, problem: &Problem) {
         let aligned = self.entries.iter().filter(|(_, entry)| entry.cursor.is_some());
         for key in aligned.map(|(key, _)| *key).collect::<Vec<_>>() {

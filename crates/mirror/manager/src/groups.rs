@@ -24,7 +24,7 @@ use crate::{
     switch::SECURE_TIMEOUT,
 };
 
-/// Most groups whose requests run at the same time.
+/// Maximum number of groups with concurrent requests.
 const AT_ONCE: usize = 64;
 /// Longest time in milliseconds between two checks for offsets that could expire.
 const MAX_RENEWAL_MS: i64 = 600_000;
@@ -38,7 +38,8 @@ struct Fetched {
 
 async fn fetch(source: &Source, group: &SourceGroup, is_exact: bool) -> Result<Fetched, Note> {
     let failed = |error| Note::error(format!("cannot read group {:?} at the source: {error}", group.id));
-    // A member commits before it leaves. In this order, a group without members has its last offsets.
+    // Check for members before fetching the offsets. A member commits before it leaves, so in this order the
+    // offsets of a group without members are final.
     let has_members = Box::pin(source.has_members(group)).await.map_err(failed)?;
     let topics = Box::pin(source.offsets(group, is_exact)).await.map_err(failed)?;
     Ok(Fetched { id: group.id.as_str().into(), has_members, topics })
@@ -57,8 +58,8 @@ impl Link {
         }
     }
 
-    /// Keeps copied offsets from expiring while they cannot be copied again. Otherwise a long outage of the
-    /// source would cost the groups their positions.
+    /// Keeps copied offsets from expiring while they cannot be copied again. Otherwise, the groups would lose
+    /// their positions during a long outage of the source.
     pub(crate) async fn keep_offsets(self: Arc<Self>) {
         loop {
             let retention_ms = i64::from(self.parts.replicas.config().offsets.retention_minutes) * 60_000;
@@ -77,7 +78,8 @@ impl Link {
         }
     }
 
-    /// Returns the states of this broker's groups. `is_exact` is true for a planned switch.
+    /// Copies the offsets of this broker's groups, and returns the groups' states. `is_exact` is true for a
+    /// planned cutover.
     pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
         let _turn = self.groups_turn.lock().await;
         let mut report = self.heading();
@@ -92,8 +94,9 @@ impl Link {
         report
     }
 
-    /// Syncs the partitions of `__consumer_offsets` that are done in `report`. One that fails is not done.
-    /// Nothing writes these offsets again after a switch, so they must outlive a power cut on all nodes.
+    /// Syncs the partitions of `__consumer_offsets` that `report` marks as done, and unmarks those whose sync
+    /// fails. Nothing rewrites these offsets after a cutover, so they must survive a power failure on all
+    /// nodes.
     async fn sync_offsets(&self, report: &mut Status) {
         let done = report.group_partitions.iter_mut().filter(|(_, is_done)| **is_done);
         let syncs = done.map(|(index, is_done)| async move {
@@ -151,7 +154,7 @@ impl Link {
     }
 
     async fn list_groups(&self, view: &SourceView, report: &mut Status) -> Vec<SourceGroup> {
-        // No broker lists the groups of such a partition.
+        // If a partition of `__consumer_offsets` has no leader, no broker lists its groups.
         if view.topics.get(OFFSETS_TOPIC).is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))
         {
             report.notes.insert(Note::error("some groups have no coordinator at the source".to_owned()));
@@ -171,7 +174,7 @@ impl Link {
         all
     }
 
-    /// Passes the offsets in all topics that are still copied to the coordinators.
+    /// Submits the offsets to the coordinators, for all topics that are still being mirrored.
     fn submit(&self, groups: &[Fetched], logs: &Status) -> Vec<(GroupStatus, Pending<OffsetCommitAnswer>)> {
         let _committing = ottla_net::blocking::lock(&self.committing);
         let image = self.parts.image.get();
@@ -196,7 +199,8 @@ impl Link {
                         partitions,
                     }],
                 };
-                // A topic that the mirror has created has no earlier commits, whatever the clocks say.
+                // A topic that the mirror has created cannot have commits from before it was mirrored,
+                // regardless of timestamps.
                 let since_ms = if topic.start_epoch.is_some() { topic.since.0 } else { i64::MIN };
                 let creator = Creator::Mirror(&self.name);
                 let pending =
@@ -207,10 +211,12 @@ impl Link {
         submitted
     }
 
-    /// Moves offsets back to these ends. The report has the topics' states from before that.
+    /// Lowers committed offsets to at most these end offsets. The report has the states that the topics had
+    /// before this step.
     pub(crate) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
         let mut report = self.logs();
-        // A copy that has seen an earlier state must reach the coordinator first.
+        // Wait for any concurrent `submit` that has seen an earlier topic state, so that its offsets reach
+        // the coordinator before they are lowered.
         drop(ottla_net::blocking::lock(&self.committing));
         let ends = ends
             .iter()
@@ -225,7 +231,8 @@ impl Link {
         report
     }
 
-    /// Returns the partition, with true if all its groups are done.
+    /// Lowers the offsets in one partition of `__consumer_offsets`. Returns the partition, with true if that
+    /// succeeded for all its groups.
     async fn lower_in(&self, partition: i32, ends: &Arc<BTreeMap<TopicPartition, Offset>>) -> (i32, bool) {
         let groups = &self.parts.groups;
         let listed = groups.submit_to(partition, ListGroups::new([].into_iter(), [].into_iter()));
@@ -239,7 +246,7 @@ impl Link {
     }
 }
 
-/// Returns the state of a group in a topic, and the offsets that the copy has reached.
+/// Returns the state of a group in a topic, and its offsets, capped at what has been mirrored.
 fn clamp(
     group: &Fetched,
     offsets: &OffsetFetchResponseTopic,
@@ -272,7 +279,7 @@ fn clamp(
     (status, partitions)
 }
 
-/// True if the coordinator has kept an offset of this cluster's clients.
+/// True if the coordinator has kept an offset because it belongs to clients of this cluster.
 fn is_local(outcome: Result<OffsetCommitAnswer, ErrorCode>) -> Result<bool, ErrorCode> {
     let answer = outcome?;
     answer.topics.into_iter().flatten().chain([answer.error]).try_fold(false, |is_local, code| match code {

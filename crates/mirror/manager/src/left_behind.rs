@@ -1,4 +1,5 @@
-//! Watches the source for records that no fetcher copies, such as those of forgotten producers.
+//! Watches the source for records that no fetcher copies, such as those from producers that were not moved at
+//! the cutover.
 
 use std::sync::Arc;
 
@@ -11,18 +12,20 @@ use tracing::warn;
 
 use crate::{link::Link, source::SourceView};
 
-/// Longest time in milliseconds between two looks at the ends of paused and stopped topics.
+/// Maximum time in milliseconds between two polls of the source's end offsets for paused and stopped topics.
 const WATCH_MS: i64 = 5_000;
 const MISSING: &str = "the source has records in a partition that was never copied, or deleted here. Move \
                        its producers to this cluster. If you need none of these records, add it to topics.exclude";
 
 impl Link {
-    /// Watches the partitions without a fetcher. After a switch, growth shows a forgotten producer.
+    /// Polls the source's end offsets of the partitions without a fetcher. If they grow after a cutover, a
+    /// producer still writes to the source.
     pub(crate) async fn watch_ends(self: Arc<Self>) {
         let mut reported = 0;
         loop {
             let mut view = self.connected().await;
-            // Only current metadata shows that the source has become a copy of this cluster.
+            // Refresh the metadata, because only current metadata shows that the source has begun to mirror
+            // this cluster.
             if self.topics().iter().any(|topic| topic.state == MirrorState::Stopped) {
                 view = self.refresh().await.unwrap_or(view);
             }
@@ -35,8 +38,8 @@ impl Link {
                 }
                 if std::mem::replace(&mut reported, grown.count()) < reported {
                     warn!(
-                        "The source of the mirror {} has records that the switch has left behind: {grown}. Move \
-                         its remaining producers to this cluster",
+                        "The source of the mirror {} has records that the cutover has left behind: {grown}. \
+                         Move its remaining producers to this cluster",
                         self.name
                     );
                 }
@@ -46,7 +49,7 @@ impl Link {
         }
     }
 
-    /// Notes the topics that have records in partitions which can no longer join.
+    /// Reports the topics that have records in source partitions which will never be mirrored.
     async fn watch_missing(&self, view: &SourceView) {
         let mut report = Status::default();
         let missing = if self.is_first_broker() { self.missing_partitions(view) } else { Vec::new() };
@@ -55,7 +58,7 @@ impl Link {
             let note = Note::of_topic(&at.topic, MISSING);
             let has_records = match (starts.get(&at), end) {
                 (Some(Ok(start)), Ok(end)) => *start < end,
-                // An election at the source must not interrupt the alert.
+                // Keep the previous result, so that an election at the source does not interrupt the alert.
                 _ => self.missing_report.lock().notes.contains(&note),
             };
             report.notes.extend(has_records.then_some(note));
@@ -63,7 +66,7 @@ impl Link {
         self.keep(&self.missing_report, &report);
     }
 
-    /// Returns those partitions, with their leaders at the source.
+    /// Returns the source partitions that will never be mirrored, with their leaders.
     fn missing_partitions(&self, view: &SourceView) -> Vec<(TopicPartition, NodeId)> {
         let is_stopped = self.is_stopped();
         let mut missing = Vec::new();
@@ -79,7 +82,8 @@ impl Link {
         missing
     }
 
-    /// Returns the number of a topic's partitions here, if a switch keeps further ones from joining.
+    /// Returns the local number of a topic's partitions, if a cutover prevents further ones from being
+    /// mirrored.
     fn final_partition_count(&self, name: &str, is_stopped: bool) -> Option<i32> {
         let image = self.parts.image.get();
         match MirroredTopic::find(&image, &self.name, name) {
@@ -88,7 +92,8 @@ impl Link {
         }
     }
 
-    /// Returns the notes about missing partitions. A new start of a topic ends its note at once.
+    /// Returns the notes about missing partitions. A topic's note disappears as soon as the topic is mirrored
+    /// again.
     pub(crate) fn missing_notes(&self) -> Status {
         let is_stopped = self.is_stopped();
         let mut report = self.missing_report.lock().clone();

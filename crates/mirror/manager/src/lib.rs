@@ -1,6 +1,8 @@
-//! The driver of mirrors, which copy another cluster with its offsets (docs/mirrors.md, docs/adr/0079).
+//! The driver of mirrors, which copy the topics of another cluster and preserve their offsets
+//! (docs/mirrors.md, docs/adr/0079).
 //!
-//! Each broker has one *link* to the source of each mirror. The rules are in `ottla-mirror-core`.
+//! For each mirror, each broker has one *link*, which holds the connections to the source and the state that
+//! the mirror's tasks share. The pure logic is in `ottla-mirror-core`.
 //!
 //! | Module | Task | Runs on |
 //! |---|---|---|
@@ -9,7 +11,7 @@
 //! | `routes`, `fetcher` | copy batches | the leader of each partition |
 //! | `groups` | copies offsets | the coordinator of each group |
 //! | `topics` | copies topics, configs and ACLs | the running broker with the lowest id |
-//! | `switch` | makes topics writable | the same, with the help of leaders and coordinators |
+//! | `switch` | makes topics writable (cutover) | the same, with the help of leaders and coordinators |
 //! | `left_behind` | reports records that only the source has | the same, and the leader of each partition |
 
 mod check;

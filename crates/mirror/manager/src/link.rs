@@ -33,14 +33,15 @@ use crate::{
     source::{Source, SourceView},
 };
 
-/// Pause between two requests for the source's metadata. It grows while the answer stays the same.
+/// Backoff between two requests for the source's metadata. It grows while the metadata stays the same.
 const REFRESH_PAUSE: Backoff = Backoff::from_millis(100, 2_000);
-/// Times per `delete.retention.ms` that the metadata notes how current the copy of a compacted topic is.
+/// How many times per `delete.retention.ms` the metadata records when a compacted mirror topic was last
+/// caught up.
 const STEPS_PER_RETENTION: i64 = 8;
-/// Least time in milliseconds between two such notes.
+/// Minimum time in milliseconds between two such updates.
 const MIN_STEP_MS: i64 = 5_000;
 
-/// Parts of a broker that mirrors use.
+/// The components of a broker that mirrors use.
 pub struct MirrorParts {
     /// Id of this cluster.
     pub cluster_id: Arc<str>,
@@ -50,7 +51,7 @@ pub struct MirrorParts {
     pub replicas: Arc<ReplicaManager>,
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
-    /// Asks the controller for `__consumer_offsets`. It logs a failure.
+    /// Asks the controller to create `__consumer_offsets`. A failure is only logged.
     pub create_offsets_topic: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     /// Sends this broker's requests to the controller.
     pub controller: ActiveController,
@@ -58,15 +59,15 @@ pub struct MirrorParts {
     pub peers: PeerOptions,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
-    /// Returns a generator of random numbers, for logins.
+    /// Returns a random number generator for SASL authentication.
     pub random: fn() -> Box<dyn FnMut() -> u64 + Send>,
 }
 
-/// A partition that this broker leads.
+/// A mirrored partition that this broker leads.
 pub(crate) struct Led {
     pub(crate) replica: Arc<Replica>,
     pub(crate) progress: Mutex<Progress>,
-    /// The transactions that the switch has aborted.
+    /// The transactions that the cutover has aborted.
     pub(crate) aborted: Mutex<Vec<(Offset, ProducerId)>>,
 }
 
@@ -101,20 +102,20 @@ pub(crate) struct Link {
     source: OnceLock<Arc<Source>>,
     /// The source's last metadata, or the reason why there is none. `None` before the first attempt.
     pub(crate) view: watch::Sender<Option<Result<Arc<SourceView>, String>>>,
-    /// Asks for newer metadata.
+    /// Triggers an early refresh of the source's metadata.
     pub(crate) doubt: Notify,
     pub(crate) led: Mutex<HashMap<TopicPartitionId, Arc<Led>>>,
-    /// The result of the last copy of topics.
+    /// The result of the last run that copied topics.
     pub(crate) topics_report: Mutex<Status>,
-    /// The result of the last copy of offsets.
+    /// The result of the last run that copied offsets.
     pub(crate) groups_report: Mutex<Status>,
-    /// The result of the last look at the partitions that only the source has.
+    /// The result of the last check of the partitions that only the source has.
     pub(crate) missing_report: Mutex<Status>,
-    /// Orders the copies of topics, so that an older one cannot undo a newer one.
+    /// Serializes the runs that copy topics, so that an older run cannot undo a newer one.
     pub(crate) topics_turn: tokio::sync::Mutex<()>,
     /// Does the same for offsets.
     pub(crate) groups_turn: tokio::sync::Mutex<()>,
-    /// Held from the check of a topic's state until the coordinator has its offsets.
+    /// Held from the check of a topic's state until its offsets are submitted to the coordinator.
     pub(crate) committing: Mutex<()>,
     pub(crate) copied_bytes: Counter,
     /// Monotonic time until which the throttle allows no fetch.
@@ -190,7 +191,7 @@ impl Link {
         source.view(Some(&self.mirror.cluster_id)).await.map(Arc::new)
     }
 
-    /// Waits until the source answers, and returns its last metadata.
+    /// Waits until the source is reachable, and returns its latest metadata.
     pub(crate) async fn connected(&self) -> Arc<SourceView> {
         let mut views = self.view.subscribe();
         loop {
@@ -210,7 +211,8 @@ impl Link {
         !matches!(Mirror::find(&self.parts.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
     }
 
-    /// True if this broker does the work that only one needs to do. Two that overlap do no harm.
+    /// True if this is the active broker with the lowest id, which does the work that is needed only once per
+    /// cluster. It is harmless if two brokers briefly do it at the same time.
     pub(crate) fn is_first_broker(&self) -> bool {
         let first = self.parts.image.get().brokers.values().find(|it| it.is_active()).map(|it| it.id);
         first == Some(self.parts.replicas.node()) && self.parts.replicas.has_session()
@@ -237,7 +239,7 @@ impl Link {
         led.collect()
     }
 
-    /// Returns a report that only names the mirror.
+    /// Returns an empty report that only identifies the mirror.
     pub(crate) fn heading(&self) -> Status {
         Status {
             name: self.name.clone(),
@@ -271,7 +273,8 @@ impl Link {
         let offset = own_start.map_or(view.high_watermark, |(_, start)| *start);
         let mut progress = led.progress.lock();
         if topic.state == MirrorState::Starting {
-            // The results of an earlier copy no longer hold. Each start needs this report.
+            // Discard the progress from an earlier period of mirroring. This reset cannot be missed, because
+            // every `--start` waits for this report.
             *progress = Progress::default();
         }
         let problem = match topic.state {
@@ -300,7 +303,7 @@ impl Link {
         Some(status)
     }
 
-    /// Returns all that this broker knows.
+    /// Returns this broker's full report: its partitions, its groups and all notes.
     pub(crate) fn describe(&self) -> Status {
         let mut status = self.missing_notes();
         if !self.is_stopped() {
@@ -313,7 +316,7 @@ impl Link {
         status
     }
 
-    /// Adds the answers of the other running brokers to this broker's `status`.
+    /// Sends `action` to the other running brokers, and merges their responses into this broker's `status`.
     pub(crate) async fn with_others(&self, mut status: Status, action: Action) -> Status {
         let mut others: Vec<NodeId> =
             self.parts.image.get().alive_brokers().map(|broker| broker.id).collect();

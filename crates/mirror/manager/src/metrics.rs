@@ -1,4 +1,4 @@
-//! The metrics of mirrors. Each broker shows the partitions that it leads.
+//! The metrics of mirrors. Each broker reports the partitions that it leads.
 
 use ottla_metrics::{Labels, Source, Text};
 use ottla_mirror_core::{PartitionStatus, Problem, Status};
@@ -18,13 +18,13 @@ struct OfTopic {
 const OF_TOPICS: [OfTopic; 4] = [
     OfTopic {
         name: "ottla_mirror_lag_records",
-        help: "Offsets that the copy lacks; NaN if that is unknown",
+        help: "Offsets that are not mirrored yet; NaN if that is unknown",
         is_shown: MirrorState::precedes_switch,
         add: |sum, it| Some(sum + it.lag? as f64),
     },
     OfTopic {
         name: "ottla_mirror_lag_seconds",
-        help: "Time since the copy had all records; NaN if that is unknown",
+        help: "Time since the mirror topic was last caught up; NaN if that is unknown",
         is_shown: MirrorState::precedes_switch,
         add: |most, it| Some(most.max(it.lag_ms? as f64 / 1000.0)),
     },
@@ -36,7 +36,7 @@ const OF_TOPICS: [OfTopic; 4] = [
     },
     OfTopic {
         name: "ottla_mirror_left_behind_records",
-        help: "Offsets that only the source has after the switch; NaN if that is unknown",
+        help: "Offsets that only the source has after the cutover; NaN if that is unknown",
         is_shown: |state| !state.precedes_switch(),
         add: |sum, it| Some(sum + it.lag? as f64),
     },

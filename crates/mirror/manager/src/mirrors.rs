@@ -1,4 +1,5 @@
-//! The mirrors of one broker. Without any, one task waits for the metadata.
+//! Starts and stops the mirrors on one broker as the metadata changes. If there is no mirror, only the task
+//! that watches the metadata runs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -12,7 +13,8 @@ use tracing::{error, info};
 
 use crate::{MirrorParts, check::check, link::Link};
 
-/// Longest time for the action of a query. The sender then gets an error, before its own timeout.
+/// Timeout for the action of a query. It is short enough that the sender gets an error before its own timeout
+/// expires.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Runs a link for each mirror in the metadata.
@@ -22,7 +24,7 @@ pub struct Mirrors {
 }
 
 impl Mirrors {
-    /// Starts to follow the metadata. All links stop with the task.
+    /// Starts to watch the metadata. Stopping the returned task stops all links.
     pub fn start(parts: MirrorParts) -> (Arc<Self>, Task) {
         let mirrors = Arc::new(Self { parts: Arc::new(parts), links: Mutex::default() });
         let task = Task::start("mirrors", mirrors.clone().follow());
@@ -92,7 +94,7 @@ impl Mirrors {
     }
 }
 
-/// Each job has its own task, so that a dead source cannot delay a switch.
+/// Each job has its own task, so that an unreachable source cannot delay a cutover.
 fn start_tasks(link: &Arc<Link>) -> [Task; 7] {
     [
         Task::start("mirror-source", link.clone().watch_source().boxed()),

@@ -1,4 +1,5 @@
-//! Sends the two private requests. Brokers and `kafka-cluster-mirrors` use them.
+//! Sends the two private requests, OttlaMirror and OttlaAlterMirror, for brokers and for
+//! `kafka-cluster-mirrors`.
 
 use futures::future::{BoxFuture, join_all};
 use ottla_client::{Client, Error, To};
@@ -7,13 +8,13 @@ use ottla_mirror_core::{Action, Query, Status};
 use ottla_mirror_state::{Alteration, Change, from_json, to_json};
 use ottla_types::{ErrorCode, NodeId};
 
-/// Most partitions in one request. Callers split longer lists.
+/// Maximum number of partitions in one request. Callers split longer lists.
 pub const MAX_PARTITIONS: usize = 5_000;
 
 /// The reports of one broker, or the reason why there are none.
 pub type Answer = (NodeId, Result<Vec<Status>, Error>);
 
-/// Sends a query to these brokers at the same time, once.
+/// Sends a query to these brokers concurrently, without retries.
 pub fn ask<'a>(
     client: &'a Client,
     brokers: &[NodeId],
@@ -54,7 +55,8 @@ pub(crate) fn check(response: &OttlaAlterMirrorResponse) -> Result<(), Error> {
     Error::check(response.error_code, str::from_utf8(&response.error_message).ok())
 }
 
-/// Returns the text of an error. The code of a refusal would tell nothing more.
+/// Formats an error for the user. The code `INVALID_REQUEST` is omitted, because it adds nothing to the
+/// message.
 pub fn explain(error: &Error) -> String {
     match error {
         Error::Code { code: ErrorCode::INVALID_REQUEST, message: Some(text), .. } => text.clone(),

@@ -1,4 +1,5 @@
-//! Gives each partition that this broker leads to a fetcher for its leader at the source.
+//! Assigns each mirrored partition that this broker leads to a fetcher that is connected to the partition's
+//! leader at the source.
 
 use std::{
     collections::HashMap,
@@ -21,7 +22,8 @@ use crate::{
     source::SourceView,
 };
 
-/// Time between two checks for new leaders. A held replica begins to lead without new metadata.
+/// Time between two checks for new local leaders. Polling is needed, because a pending leader begins to serve
+/// without any change of the metadata.
 const TICK: Duration = Duration::from_secs(1);
 
 /// One of the connections to a broker of the source.
@@ -71,7 +73,8 @@ impl Link {
         (self.parts.replicas.generation(), image.configs_offset, image.topics.partition_count())
     }
 
-    /// Returns the jobs by route. `is_fresh` is false if the view may be older than a local topic.
+    /// Returns the jobs by route. `is_fresh` is false if the source's metadata in `view` may be older than a
+    /// local topic, and failures are not reported then.
     fn plan(
         &self,
         view: &Result<Arc<SourceView>, String>,

@@ -1,4 +1,4 @@
-//! Requests to the source cluster, in versions that Kafka 2.1 and all later ones have.
+//! Requests to the source cluster, in API versions that Kafka 2.1 and all later releases support.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,33 +31,35 @@ use parking_lot::Mutex;
 
 use crate::MirrorParts;
 
-/// Longest time without progress of a request, and for all attempts of a call. Then it fails.
+/// Timeout for a request that makes no progress, and for all attempts of a call together.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for the broker whose turn it is. Then any broker is asked.
+/// Timeout for a Metadata request to the broker whose [`Turn`] it is. After it, any broker is used.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest time without any packet. A link between regions stalls for longer than one within a cluster.
+/// Timeout for a connection without any packet. It is generous, because a network link between regions stalls
+/// for longer than one within a cluster.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
 /// First version of Metadata whose leader epochs are always current (KAFKA-9212).
 const RELIABLE_EPOCHS: i16 = 9;
-/// Most topics in one DescribeConfigs. Further ones get another request.
+/// Maximum number of topics in one DescribeConfigs request. Longer lists are split.
 const MAX_DESCRIBED: usize = 200;
-/// Most brokers that confirm the metadata at a time. Further ones are asked afterwards.
+/// Maximum number of brokers whose metadata is checked concurrently.
 const MAX_CONFIRMING: usize = 8;
 
 /// The connections to a source.
 pub(crate) struct Source {
     pub(crate) settings: Settings,
     pub(crate) client: Client,
-    /// Makes the fetchers' own connections, because their requests wait for records.
+    /// Creates dedicated connections for the fetchers, because their requests block while they wait for
+    /// records.
     pub(crate) fetchers: Connections<NodeId>,
     turn: Mutex<Turn>,
 }
 
-/// The broker that is asked for metadata.
+/// The source broker that currently receives the Metadata requests. See [`SourceView::pass_turn`].
 #[derive(Clone, Copy, Default)]
 struct Turn {
     broker: Option<NodeId>,
-    /// False if any broker is asked instead, because this one has failed, or was always the only one.
+    /// False if any broker is used instead, because this one has failed or has always been the only one.
     is_usable: bool,
 }
 
@@ -76,7 +78,8 @@ impl PartialEq for SourceView {
 }
 
 impl SourceView {
-    /// Checks that all brokers of this view name the same brokers, and the same leaders of these topics.
+    /// Checks that all brokers in this view report the same set of brokers, and the same leaders for these
+    /// topics.
     pub(crate) async fn confirm(&self, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
         for brokers in self.brokers.chunks(MAX_CONFIRMING) {
             try_join_all(brokers.iter().map(|broker| self.confirm_at(broker.id, topics))).await?;
@@ -104,10 +107,11 @@ impl SourceView {
         }
     }
 
-    /// Lets the next broker of this view answer the following requests for metadata.
+    /// Directs the following Metadata requests to the next broker of this view.
     ///
-    /// A broker that is cut off from its controller still lists the others, but they no longer list it. So
-    /// the turn leaves such a broker, and does not return.
+    /// The rotation protects against stale metadata. A broker that is isolated from its controller still
+    /// lists the other brokers, but they no longer list it, so the rotation moves away from it and does not
+    /// return.
     pub(crate) fn pass_turn(&self) {
         let mut turn = self.source.turn.lock();
         let later = self.brokers.iter().find(|broker| Some(broker.id) > turn.broker);
@@ -125,7 +129,7 @@ pub(crate) struct SourceGroup {
 }
 
 impl Source {
-    /// Checks the settings, and reads their key stores. The first request connects.
+    /// Validates the settings and reads their key stores. No connection is made before the first request.
     pub(crate) fn open(name: &str, values: &Values, parts: &MirrorParts) -> Result<Arc<Self>, String> {
         let settings = block_in_place(|| Settings::parse(values))?;
         let tls = settings.tls.clone().map(|tls| block_in_place(|| Tls::new("mirror", tls, false)));
@@ -148,7 +152,7 @@ impl Source {
         Ok(Arc::new(Self { settings, client: Client::new(options), fetchers, turn: Mutex::default() }))
     }
 
-    /// Asks for the metadata. Fails if the cluster has another id than `expected`.
+    /// Requests the source's metadata. Fails if the cluster id differs from `expected`.
     pub(crate) async fn view(self: &Arc<Self>, expected: Option<&str>) -> Result<SourceView, String> {
         let view = self.metadata().await.map_err(|error| format!("cannot reach the source: {error}"))?;
         if let Some(expected) = expected.filter(|id| **id != view.cluster_id) {
@@ -249,7 +253,8 @@ impl Source {
         Ok(Some(all.filter(|acl| self.settings.acls.selects(acl)).collect()))
     }
 
-    /// Returns the selected groups that one broker coordinates. Share groups come apart, by their ids.
+    /// Returns the selected groups that one broker coordinates. The ids of share groups are returned
+    /// separately.
     pub(crate) async fn groups(
         &self,
         coordinator: NodeId,
@@ -269,7 +274,8 @@ impl Source {
         Ok((groups.collect(), shared))
     }
 
-    /// Returns all offsets of a group. With `is_exact`, those in an open transaction have an error.
+    /// Returns all committed offsets of a group. With `is_exact`, offsets that are pending in an open
+    /// transaction have an error code.
     pub(crate) async fn offsets(
         &self,
         group: &SourceGroup,

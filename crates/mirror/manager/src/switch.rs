@@ -1,10 +1,11 @@
-//! The steps of a switch. Each can be repeated, also by another leader or by another first broker.
+//! Performs a cutover, which makes mirror topics writable. Each step can be repeated, even by another leader
+//! or by another coordinating broker (the active one with the lowest id).
 //!
-//! 1. Leaders write their markers, and secure their logs.
-//! 2. Coordinators lower the offsets that are beyond the copy.
+//! 1. The leaders write their cutover markers, and wait until their logs are replicated and synced.
+//! 2. The group coordinators lower the committed offsets that are beyond the mirrored records.
 //! 3. The controller makes the topic writable.
 //!
-//! A planned switch is canceled before the first step if a log has become shorter since the drain.
+//! A planned cutover is canceled before the first step if a log has become shorter since the drain.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,11 +34,11 @@ use crate::{
     source::SourceView,
 };
 
-/// Pause before the steps are repeated.
+/// Backoff before the steps are repeated.
 const RETRY: Backoff = Backoff::from_millis(20, 1_000);
-/// Most topics in one round of the steps. Further ones get another round.
+/// Maximum number of topics in one round of the steps. Longer lists are split.
 const MAX_TOPICS: usize = 1_000;
-/// Longest wait for syncs and followers. A slower partition is reported as incomplete.
+/// Timeout for syncs and for replication to the followers. A slower partition is reported as incomplete.
 pub(crate) const SECURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Link {
@@ -52,7 +53,7 @@ impl Link {
                     && let Err(text) = Box::pin(self.finish_ready()).await
                     && last_error.replace(text.clone()) != last_error
                 {
-                    warn!("The switch of the mirror {} waits: {text}", self.name);
+                    warn!("The cutover of the mirror {} is waiting: {text}", self.name);
                 }
                 sleep(pause.next_wait()).await;
             }
@@ -77,8 +78,8 @@ impl Link {
         for (topic, epoch) in &shortened {
             self.alter(Change::Cancel(topic.clone(), *epoch)).await?;
             warn!(
-                "The mirror {} copies {topic} again, because this cluster has lost records during the planned \
-                 switch. Repeat --stop --drain, unless it still runs",
+                "The mirror {} copies {topic} again, because this cluster has lost records during the \
+                 planned cutover. Repeat --stop --drain, unless it is still running",
                 self.name
             );
         }
@@ -102,7 +103,7 @@ impl Link {
         answers.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
     }
 
-    /// Writes the markers of the stopping partitions that this broker leads in these topics.
+    /// Writes the cutover markers to the partitions of these stopping topics that this broker leads.
     pub(crate) async fn end_copies(&self, names: &BTreeSet<String>) -> Status {
         let old_ids = stored::old_producer_ids(&self.parts.image.get());
         let mut topics = self.topics();
@@ -113,7 +114,8 @@ impl Link {
                 Some(led.replica.view()).filter(|it| !topic.lacks_drained(name.partition, it.log_end))?;
             let mut aborted = |first, producer| {
                 warn!(
-                    "The switch has aborted the transaction of producer {producer} in {name}, from offset {first} on"
+                    "The cutover has aborted the transaction of producer {producer} in {name}, from offset \
+                     {first} on"
                 );
                 led.aborted.lock().push((first, producer));
             };
@@ -129,7 +131,7 @@ impl Link {
         self.secured(tickets).await
     }
 
-    /// Compares the partitions that this broker leads with the source's present ends.
+    /// Compares the partitions that this broker leads with the source's current end offsets.
     pub(crate) async fn measure(&self) -> Result<Status, String> {
         let view = self.refresh().await?;
         let ends = self.source_ends(&view, |_| true).await;
@@ -145,7 +147,8 @@ impl Link {
         Ok(report)
     }
 
-    /// Returns a report in which a partition is complete if its tickets have succeeded.
+    /// Waits for the pending acknowledgements, and returns a report in which a partition is complete if both
+    /// of its acknowledgements have succeeded.
     async fn secured(&self, tickets: Vec<(TopicPartition, [Ticket; 2])>) -> Status {
         let (partitions, tickets): (Vec<_>, Vec<_>) = tickets.into_iter().unzip();
         let codes = Ticket::wait_all(tickets.as_flattened(), SECURE_TIMEOUT).await;
@@ -159,7 +162,8 @@ impl Link {
         report
     }
 
-    /// Asks the source for the ends of the partitions that this broker leads, and notes them.
+    /// Requests the source's end offsets of the partitions that this broker leads, and records them in their
+    /// progress.
     pub(crate) async fn source_ends(
         &self,
         view: &SourceView,
@@ -173,7 +177,8 @@ impl Link {
             };
             for led in self.led_in(topic) {
                 let at = led.replica.name().clone();
-                // A source with our epoch has become a copy of this topic, for a failback.
+                // If the source has reached our own leader epoch, it is now mirroring this topic for a
+                // failback, so its end offset is ignored.
                 if let Some(&(leader, epoch)) = theirs.leaders.get(&at.partition)
                     && topic.own_epoch.is_none_or(|own| epoch < own)
                 {

@@ -12,9 +12,9 @@ use tokio::time::sleep;
 
 use crate::{link::Link, source::SourceView};
 
-/// Most changes of topics that wait for the controller at the same time.
+/// Maximum number of concurrent topic changes that are sent to the controller.
 const AT_ONCE: usize = 32;
-/// Time between two checks whether this broker must take over.
+/// Time between two checks whether this broker must take over the copying of topics.
 const STANDBY: Duration = Duration::from_secs(1);
 
 impl Link {
@@ -31,7 +31,8 @@ impl Link {
         }
     }
 
-    /// Returns the topics after the copy, and a note for everything that was left out.
+    /// Copies topics, configs and ACLs once. Returns the resulting topics, and a note for everything that was
+    /// left out.
     pub(crate) async fn copy_topics(&self) -> Status {
         let _turn = self.topics_turn.lock().await;
         let mut report = self.heading();
@@ -54,7 +55,7 @@ impl Link {
         let may_create = acl_error.is_none();
         report
             .notes
-            .extend(acl_error.map(|text| Note::error(format!("{text}. No new topic joins until then"))));
+            .extend(acl_error.map(|text| Note::error(format!("{text}. New topics are skipped until then"))));
         let configs = view.source.configs(&names).await?;
         let logs = self.with_others(self.logs(), Action::Describe).await;
         let image = self.parts.image.get();
@@ -75,7 +76,7 @@ impl Link {
         Ok(())
     }
 
-    /// Returns the source's topics that are copied, or that join now.
+    /// Returns the source's topics that are already mirrored, or that are to be created now.
     fn select<'a>(&self, view: &'a SourceView, report: &mut Status) -> Vec<&'a str> {
         let image = self.parts.image.get();
         let mut names = Vec::new();
@@ -96,8 +97,8 @@ impl Link {
                         Some(other) => {
                             format!("the mirror {} copies it. Add it to topics.exclude", other.name)
                         }
-                        None => "it exists in this cluster. Make it a copy with --start, or add it to \
-                                 topics.exclude"
+                        None => "it exists in this cluster. Make it a mirror topic with --start, or add it \
+                                 to topics.exclude"
                             .to_owned(),
                     };
                     report.notes.insert(Note::of_topic(name, &text));
@@ -139,7 +140,8 @@ impl Link {
         }
         let has_grown = update.partitions > copy.topic.partition_count();
         let has_changed = has_grown || !update.configs.is_empty();
-        // A shorter retention could delete records that only a failed copy still has.
+        // Copy configs only while no partition has a problem, because a shorter retention could delete
+        // records that exist only in a failed partition.
         if leaders.all(|it| it.problem.is_none()) {
             let complete_at = leaders.complete_at();
             return (has_changed || complete_at.is_some()).then_some(TopicCopy { complete_at, ..update });

@@ -1,18 +1,18 @@
-//! Leaves out records of aborted transactions (KIP-98).
+//! Filters the records of aborted transactions out of a fetch response (KIP-98).
 
 use ottla_codec::{messages::fetch_response::AbortedTransaction, persisted::control::ControlType};
 use ottla_records::{Batch, BatchError};
 
-/// Aborted transactions of a response, and those that are open at the present batch.
+/// The aborted transactions of a fetch response, and which of them are open at the current batch.
 #[derive(Debug)]
 pub(crate) struct Aborted {
-    /// First offset and producer id, the last transaction first.
+    /// First offset and producer id of the transactions not yet reached, in descending order.
     later: Vec<(i64, i64)>,
     open: Vec<i64>,
 }
 
 impl Aborted {
-    /// Takes the list of a partition in a fetch response.
+    /// Creates the filter from a partition's list of aborted transactions in a fetch response.
     pub(crate) fn new(transactions: &[AbortedTransaction]) -> Self {
         let mut later: Vec<_> =
             transactions.iter().map(|one| (one.first_offset, one.producer_id.0)).collect();
@@ -36,7 +36,7 @@ impl Aborted {
     }
 }
 
-/// True if the control batch ends a transaction with an abort.
+/// True if the control batch is an abort marker.
 fn is_abort(batch: &Batch) -> Result<bool, BatchError> {
     let mut records = batch.records()?;
     let key =

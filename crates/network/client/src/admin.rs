@@ -1,4 +1,4 @@
-//! Requests that several callers need, as functions of [`Client`](crate::Client).
+//! Admin requests that several callers need, as methods of [`Client`](crate::Client).
 
 mod access;
 mod configs;
@@ -30,7 +30,7 @@ pub fn topic_name(name: &str) -> TopicName {
     text(name).into()
 }
 
-/// Groups partitions by topic, because most requests do.
+/// Groups partitions by topic, which is how most requests list them.
 pub fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<&'a str, Vec<i32>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for at in partitions {

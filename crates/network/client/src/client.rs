@@ -19,13 +19,14 @@ use crate::{
     retries::{NOTICE_AFTER, Retries, waiting},
 };
 
-/// APIs whose responses a healthy node holds back. They wait for records, or for other members of a group.
+/// APIs whose responses even a healthy node delays, because it waits for records or for other members of a
+/// group.
 const LONG_POLLS: [i16; 4] = [api::FETCH, api::SHARE_FETCH, api::JOIN_GROUP, api::SYNC_GROUP];
 
 /// The first version of Produce and of Fetch that names topics by id.
 pub(crate) const TOPIC_ID_VERSION: i16 = 13;
 
-/// Bytes of buffers for large responses that are kept for reuse.
+/// Maximum bytes of large response buffers that are kept for reuse.
 const KEPT_BUFFERS: usize = 64 << 20;
 
 /// A response with its sender.
@@ -34,7 +35,7 @@ type Response = (Peer, AnyResponse);
 /// Settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// Nodes to connect to first. Without any, all requests fail.
+    /// Bootstrap servers. If the list is empty, all requests fail.
     pub bootstrap: Vec<Address>,
     /// True if these nodes are controllers (KIP-919). The client then connects to controllers only.
     pub controllers: bool,
@@ -42,30 +43,31 @@ pub struct ClientOptions {
     pub peers: PeerOptions,
     /// Timeout of a call with all its attempts.
     pub timeout: Duration,
-    /// Receives a line for the user, without a line break, when a node does not answer. Receives another
-    /// line once when a call has been retried for 3 s. The first request that waits for 3 s gets a line, too,
-    /// unless it is a long poll.
+    /// Callback for progress messages to the user, each a single line without a line break. It is called when
+    /// a node is unreachable, once for each call that has been retried for 3 s, and for the first request
+    /// (other than a long poll) that has waited 3 s for its response.
     pub notice: Option<fn(&str)>,
 }
 
-/// Returns the present address of a broker.
+/// Returns the current address of a broker.
 pub type AddressBook = Box<dyn Fn(NodeId) -> Result<Address, Error> + Send + Sync>;
 
 /// A connection to a cluster.
 pub struct Client {
     connections: Connections<NodeId>,
-    /// `None` if the client asks the cluster for addresses.
+    /// `None` if the client gets addresses from the cluster's metadata.
     addresses: Option<AddressBook>,
     /// The servers of `bootstrap.servers` or `bootstrap.controllers`. As in Kafka, their ids are -1, -2 and
     /// so on.
     pub(crate) bootstrap: Vec<Address>,
     /// True if the client connects to controllers only.
     pub(crate) controllers: bool,
-    /// Number of requests without an answer.
+    /// Number of requests that got no response.
     failed: AtomicUsize,
-    /// True after the notice about a slow request. One is enough, because many requests can wait at once.
+    /// True once a slow request has been reported. Only the first is reported, because many can be waiting at
+    /// once.
     was_slow: AtomicBool,
-    /// Chooses the receiver of requests for any node. It grows when that node does not answer.
+    /// Round-robin counter that selects the node for [`To::Any`]. It advances when that node is unreachable.
     turn: AtomicUsize,
     /// Nodes of the cluster, as far as they are known.
     pub(crate) nodes: Mutex<Vec<Node>>,
@@ -76,23 +78,23 @@ pub struct Client {
     notice: Option<fn(&str)>,
 }
 
-/// Receiver of a request.
+/// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum To<'a> {
-    /// Any node. Brokers pass requests on that only the active controller can serve.
+    /// Any node. Brokers forward the requests that only the active controller can serve.
     Any,
     /// The active controller, if the client is connected to controllers. Otherwise any broker.
     Controller,
     /// The coordinator of the group with this id.
     Group(&'a str),
-    /// The broker with this id. A client of controllers asks the active one instead.
+    /// The broker with this id. A client connected to controllers uses the active controller instead.
     Broker(NodeId),
     /// The node with this id.
     Node(NodeId),
 }
 
 impl To<'_> {
-    /// Returns the id of the receiver, if the caller has chosen one.
+    /// Returns the id of the destination, if the caller has chosen a specific node.
     fn id(self) -> Option<NodeId> {
         match self {
             Self::Broker(id) | Self::Node(id) => Some(id),
@@ -102,13 +104,14 @@ impl To<'_> {
 }
 
 impl Client {
-    /// Creates a client. It connects with the first request.
+    /// Creates a client. It connects when the first request is sent.
     pub fn new(options: ClientOptions) -> Self {
         Self::build(options, None)
     }
 
-    /// Creates a client for a node that has the metadata itself. Each request must name its receiver by id.
-    /// A node has many such clients, so they keep no buffers.
+    /// Creates a client for use inside a node, which looks up addresses in its own metadata. Each request
+    /// must name its destination by id. These clients keep no response buffers, because a node has many of
+    /// them.
     pub fn with_addresses(peers: PeerOptions, addresses: AddressBook) -> Self {
         let timeout = peers.request_timeout;
         let options = ClientOptions { bootstrap: vec![], controllers: false, peers, timeout, notice: None };
@@ -134,8 +137,9 @@ impl Client {
         }
     }
 
-    /// Sends a request and evaluates its response. `request` and `answer` get the version, which is the
-    /// newest that both sides support. `name` is the name of Kafka's call for error texts.
+    /// Sends a request and evaluates its response, with retries. `request` and `answer` receive the API
+    /// version, which is the newest that both sides support. `name` is the name of the call in Kafka's admin
+    /// client, and appears in error messages.
     ///
     /// # Errors
     /// The error of `answer`, or the reason why there is no response. Retriable errors are only returned
@@ -175,7 +179,7 @@ impl Client {
         })
     }
 
-    /// Repeats an attempt until it succeeds or fails for good. The attempt gets the remaining time.
+    /// Repeats `attempt` until it succeeds or fails permanently. Each attempt receives the remaining time.
     ///
     /// # Errors
     /// The error of the last attempt.
@@ -224,7 +228,7 @@ impl Client {
         self.decode::<R>(name, response)
     }
 
-    /// Sends a request in one version until the response has no error, or one that lasts.
+    /// Sends a request in a fixed version, and retries until it succeeds or fails with a non-retriable error.
     pub(crate) async fn call_in<R: Request<Response: ErrorCodes> + Clone + Send + Sync>(
         &self,
         version: i16,
@@ -273,7 +277,8 @@ impl Client {
             };
             let response =
                 answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
-                    // A broker that has stepped aside refuses records, and its metadata is out of date.
+                    // Move on to the next node even if this one was addressed by id, because a self-fenced
+                    // broker refuses records and its metadata is stale.
                     let has_turn = matches!(to, To::Any | To::Controller)
                         || self.any_peer().is_some_and(|any| any.address() == peer.address());
                     if matches!(error, Error::Unreachable { .. }) && has_turn {
@@ -284,7 +289,8 @@ impl Client {
         })
     }
 
-    /// Tells the user that a request waits for its response, and that its call has `left` to go.
+    /// Tells the user that a request is still waiting for its response, and that the call times out after
+    /// `left`.
     fn report_slow(&self, name: &str, peer: &Peer, left: Duration) {
         if let Some(notice) = self.notice
             && !self.was_slow.swap(true, Ordering::Relaxed)
@@ -324,8 +330,8 @@ impl Client {
         }
     }
 
-    /// Closes the connection to a node, so that the next request does not wait for the answers to earlier
-    /// ones.
+    /// Closes the connection to a node, so that the next request does not queue behind the responses to
+    /// earlier ones.
     pub async fn disconnect(&self, to: To<'_>) {
         if let Ok(Some(peer)) = self.peer(to).await {
             peer.close();
@@ -344,7 +350,8 @@ impl Client {
         self.connections.separate(None, host, *port)
     }
 
-    /// Returns the node whose turn it is. The known nodes follow the bootstrap servers.
+    /// Returns the current node in round-robin order: first the bootstrap servers, then the other known
+    /// nodes.
     fn any_peer(&self) -> Option<Peer> {
         let nodes = self.nodes.lock();
         let known = nodes.iter().filter(|node| !node.fenced).map(|node| &node.address);
@@ -381,8 +388,9 @@ impl Client {
     }
 }
 
-/// Returns the versions of an API that are sent. Some of the newest versions have topic ids in place of
-/// names. Some of the oldest have other fields. Kafka 3.3 has all first versions of this list.
+/// Returns the versions of an API that this client sends. It avoids some of the newest versions because they
+/// use topic ids instead of names, and some of the oldest because their fields differ. Kafka 3.3 supports
+/// every minimum version in this list.
 fn versions(key: i16) -> RangeInclusive<i16> {
     let (oldest, newest) = match key {
         api::OFFSET_COMMIT => (0, 9),

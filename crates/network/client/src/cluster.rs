@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, METADATA_TOPIC, NodeId};
 
 use crate::{Client, Error, To, topic_name};
 
-/// A node that the cluster announces.
+/// A node that the cluster advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// Node id.
@@ -25,18 +25,19 @@ pub struct Node {
     pub fenced: bool,
 }
 
-/// The cluster as DescribeCluster shows it.
+/// The cluster as returned by DescribeCluster.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// Id of the cluster.
     pub id: String,
-    /// The active controller, or for clients of brokers, a broker that forwards to it. -1 if there is none.
+    /// The active controller or, for a client connected to brokers, a broker that forwards to it. -1 if there
+    /// is none.
     pub controller: NodeId,
-    /// Brokers, or controllers for clients of controllers.
+    /// The brokers, or the controllers if the client is connected to controllers.
     pub nodes: Vec<Node>,
 }
 
-/// The metadata quorum as DescribeQuorum shows it.
+/// The metadata quorum as returned by DescribeQuorum.
 #[derive(Clone, Debug)]
 pub struct Quorum {
     /// Leader, voters and observers.
@@ -48,7 +49,7 @@ pub struct Quorum {
 }
 
 impl Client {
-    /// Asks for the cluster's nodes (DescribeCluster).
+    /// Returns the cluster's id and nodes (DescribeCluster).
     ///
     /// # Errors
     /// The cluster's error.
@@ -57,7 +58,7 @@ impl Client {
         self.call("describeCluster", To::Any, request, |_, answer| self.learn(answer)).await
     }
 
-    /// Same as [`cluster`](Self::cluster), also with brokers that are not running.
+    /// Like [`cluster`](Self::cluster), but includes fenced brokers.
     ///
     /// # Errors
     /// The cluster's error.
@@ -66,7 +67,7 @@ impl Client {
         self.call("describeCluster", To::Any, request, |_, answer| self.learn(answer)).await
     }
 
-    /// Same as [`cluster`](Self::cluster), but asks each bootstrap server only once.
+    /// Like [`cluster`](Self::cluster), but tries each bootstrap server only once.
     ///
     /// # Errors
     /// No server has answered, or the cluster's error.
@@ -82,7 +83,8 @@ impl Client {
         }
     }
 
-    /// Uses these addresses for later requests. Brokers before Kafka 2.8 tell them only in Metadata.
+    /// Uses these addresses for later requests. Brokers before Kafka 2.8 report addresses only in Metadata
+    /// responses.
     pub fn set_nodes(&self, nodes: Vec<Node>) {
         *self.nodes.lock() = nodes;
     }
@@ -129,7 +131,7 @@ impl Client {
         if version == 0 { request } else { request.with_endpoint_type(if self.controllers { 2 } else { 1 }) }
     }
 
-    /// Returns the cluster of a response. Later requests use its addresses.
+    /// Converts the response, and caches its addresses for later requests.
     fn learn(&self, answer: DescribeClusterResponse) -> Result<Cluster, Error> {
         Error::check(answer.error_code, answer.error_message.as_deref())?;
         let node = |node: &DescribeClusterBroker| Node {

@@ -1,4 +1,4 @@
-//! Reads assigned partitions, and follows their leaders.
+//! A consumer that fetches from assigned partitions and follows leader changes.
 
 use std::{collections::BTreeMap, mem::take, time::Duration};
 
@@ -17,13 +17,14 @@ use crate::{
 
 /// Wait before leaders are looked up again after an error.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Longest time of each lookup of a recovery. Then the caller gets a turn, for example to send a heartbeat.
+/// Timeout of each lookup in [`Consumer::recover`], so that the caller regains control, for example to send a
+/// heartbeat.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of one request, for [`Consumer::consume`].
 pub struct Fetched(NodeId, FetchResult);
 
-/// Positions in partitions, and the requests for their records. Each leader has one request at a time.
+/// Tracks the position in each partition and sends the fetches, with at most one in flight per leader.
 pub struct Consumer<'a> {
     client: &'a Client,
     options: FetchOptions,
@@ -34,12 +35,13 @@ pub struct Consumer<'a> {
     busy: Vec<NodeId>,
     /// True if a leader has moved or did not answer.
     needs_leaders: bool,
-    /// Partitions whose logs no longer have the position.
+    /// Partitions whose position is out of range.
     out_of_range: Vec<TopicPartition>,
 }
 
 impl<'a> Consumer<'a> {
-    /// Creates a consumer without partitions. `reset` replaces an offset that the log does not have.
+    /// Creates a consumer without partitions. `reset` is the policy for missing or out-of-range offsets, like
+    /// `auto.offset.reset`.
     pub fn new(client: &'a Client, options: FetchOptions, reset: Option<Spec>) -> Self {
         Self {
             client,
@@ -70,7 +72,7 @@ impl<'a> Consumer<'a> {
         self.find_leaders().await
     }
 
-    /// Goes back to records that were consumed, but could not be used.
+    /// Seeks back to records that were consumed but could not be processed.
     pub fn rewind(&mut self, first: Vec<(TopicPartition, i64)>) {
         self.positions.extend(first);
     }
@@ -92,7 +94,8 @@ impl<'a> Consumer<'a> {
         })
     }
 
-    /// Returns the next response. Sends requests to all leaders that have none. This can be cancelled.
+    /// Sends a fetch to each leader that has none in flight, and returns the next response. This method is
+    /// cancel safe.
     pub async fn fetched(&mut self) -> Fetched {
         for (&id, partitions) in &self.leaders {
             if !self.busy.contains(&id) {
@@ -109,11 +112,11 @@ impl<'a> Consumer<'a> {
         }
     }
 
-    /// Passes the records of a response to `each`, until it returns false. That record stays the next one of
-    /// its partition. Call [`recover`](Self::recover) afterwards.
+    /// Passes the records of a response to `each` until it returns false, in which case the partition's
+    /// position stays at that record. Call [`recover`](Self::recover) afterwards.
     ///
     /// # Errors
-    /// A damaged batch, or an error of the response that is not retriable.
+    /// A batch is corrupt, or the response has an error that is not retriable.
     pub fn consume(
         &mut self,
         Fetched(leader, result): Fetched,
@@ -150,10 +153,12 @@ impl<'a> Consumer<'a> {
         if error.is_retriable() { Ok(()) } else { Err(error) }
     }
 
-    /// Looks up offsets and leaders after errors of a response. `on_reset` gets each old and new position.
+    /// Resets out-of-range positions and looks up leaders again, if the last response made that necessary.
+    /// `on_reset` receives each old and new position.
     ///
     /// # Errors
-    /// An error that is not retriable. After another error, the next fetch fails again and repeats this.
+    /// An error that is not retriable. Retriable errors are ignored, because the next fetch then fails again
+    /// and triggers another recovery.
     pub fn recover(
         &mut self,
         on_reset: fn(&TopicPartition, i64, i64),
@@ -173,7 +178,7 @@ impl<'a> Consumer<'a> {
     }
 }
 
-/// Runs a lookup of a recovery. Returns an empty result after a timeout or a retriable error.
+/// Runs a lookup for [`Consumer::recover`]. Returns an empty result after a timeout or a retriable error.
 async fn attempt<T: Default>(lookup: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match timeout(RECOVERY_TIMEOUT, lookup).await {
         Ok(Ok(found)) => Ok(found),

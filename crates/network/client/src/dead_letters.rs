@@ -1,7 +1,8 @@
-//! Counts the dead letters of a share group (KIP-1191), and sends them to their queue again (ADR 0066).
+//! Counts the dead letters of a share group (KIP-1191), and resends them to their original partitions (ADR
+//! 0066).
 //!
-//! A dead letter *waits* until it is sent again or discarded. A consumer group remembers that, because
-//! records cannot be deleted one by one.
+//! A dead letter is *waiting* until it is resent or discarded. Because individual records cannot be deleted
+//! from a topic, the handled offsets are tracked as the committed offsets of a dedicated consumer group.
 
 mod letter;
 mod lock;
@@ -32,21 +33,25 @@ use crate::{Client, ConfigScope, Error, Resource};
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows its meaning")]
 pub enum ResendError {
-    #[error("group {0} has no topic for dead letters. Check its name and errors.deadletterqueue.topic.name")]
+    #[error("group {0} has no dead letter topic. Check its name and errors.deadletterqueue.topic.name")]
     NoTopic(String),
     #[error("group {0} reads no topic that you may describe. Start one of its workers, or check the ACLs")]
     NoTargets(String),
     #[error("{0} does not exist. Check the selection")]
     NoPartition(TopicPartition),
-    #[error("too many scattered dead letters wait in {0}. Send or discard the oldest ones first")]
+    #[error(
+        "cannot store the progress for {0}: too many non-contiguous dead letters are waiting. Resend or \
+         discard the oldest ones first"
+    )]
     Scattered(TopicPartition),
     #[error(
-        "nothing was discarded: an open transaction may hide records of {0}. Wait, or select earlier ones"
+        "nothing was discarded: an open transaction may hide records of {0}. Wait until it ends, or \
+         select earlier offsets"
     )]
     Hidden(TopicPartition),
     #[error(
-        "nothing was changed, because another run works on these dead letters, or has just done so. Try again. \
-         After a crash, that takes a minute"
+        "nothing was changed, because another run is processing these dead letters, or has just done so. \
+         Try again. If that run crashed, its lock expires after a minute"
     )]
     OtherRun,
     #[error("cannot {action}: {cause}")]
@@ -58,31 +63,32 @@ fn cannot(action: String) -> impl FnOnce(Error) -> ResendError {
     |cause| ResendError::Failed { action, cause }
 }
 
-/// The dead letters that a caller wants.
+/// Selects the dead letters to work on.
 #[derive(Clone, Debug, Default)]
 pub struct Choice {
     /// Id of the share group.
     pub group: String,
-    /// The topic with the dead letters. `None` for the one in the group's configuration.
+    /// The dead letter topic, or `None` for the one in the group's configuration.
     pub topic: Option<String>,
-    /// The wanted offsets of that topic.
+    /// The selected offsets of that topic.
     pub only: Selection,
-    /// True to include the dead letters that no longer wait.
+    /// True to include dead letters that were already resent or discarded.
     pub again: bool,
-    /// True if a dead letter without a copy stands for the record that is now at its old offset.
+    /// If a dead letter has no copy of its record, true means that the record now at the original offset is
+    /// assumed to be the right one.
     pub trusts_offsets: bool,
     /// An earlier value of [`DeadLetters::ends`]. Newer dead letters are left out.
     pub ends: Option<Vec<i64>>,
 }
 
-/// The numbers of the chosen dead letters.
+/// Counts of the selected dead letters.
 #[derive(Debug, Default)]
 pub struct Count {
     /// Dead letters for each topic of the group.
     pub by_topic: BTreeMap<Arc<str>, usize>,
     /// Dead letters that name another topic, or are too large to read.
     pub unfit: usize,
-    /// False if more dead letters may follow.
+    /// False if counting stopped early, so that there may be more dead letters.
     pub is_complete: bool,
 }
 
@@ -93,12 +99,14 @@ impl Count {
     }
 }
 
-/// The chosen dead letters that existed at one moment. So a job that fails again causes no endless loop.
+/// The selected dead letters that existed when it was opened. Later ones are excluded, because a record that
+/// fails again after being resent would otherwise cause an endless loop.
 pub struct DeadLetters<'a> {
     reader: Reader<'a>,
     group: String,
     topic: String,
-    /// The topics that may get records. Any producer of the dead letters' topic can forge their headers.
+    /// The topics that records may be resent to. The headers alone cannot be trusted, because anyone who can
+    /// write to the dead letter topic can forge them.
     targets: BTreeSet<Arc<str>>,
     ends: Vec<i64>,
     chosen: Vec<(TopicPartition, Range<i64>)>,
@@ -145,17 +153,18 @@ impl<'a> DeadLetters<'a> {
         })
     }
 
-    /// Returns the name of the topic with the dead letters.
+    /// Returns the name of the dead letter topic.
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// Returns the offset of each partition at which the choice ends.
+    /// Returns the end offset of the selection in each partition.
     pub fn ends(&self) -> &[i64] {
         &self.ends
     }
 
-    /// Counts the dead letters within about `max_bytes` of records. `each` gets them with their partitions.
+    /// Counts the dead letters, reading about `max_bytes` of records at most. `each` receives every dead
+    /// letter with its partition.
     pub async fn count(
         &mut self,
         max_bytes: usize,
@@ -194,7 +203,7 @@ impl<'a> DeadLetters<'a> {
         Ok(Count { is_complete: true, ..count })
     }
 
-    /// Ends the wait of the dead letters without sending them. They stay in their topic.
+    /// Marks the dead letters as handled without resending them. They stay in their topic.
     pub async fn discard(&mut self) -> Result<(), ResendError> {
         let ends: BTreeMap<_, _> = self.chosen.iter().map(|(at, offsets)| (at, offsets.end)).collect();
         for (at, end) in ends {
@@ -218,8 +227,8 @@ impl<'a> DeadLetters<'a> {
 }
 
 impl Client {
-    /// Returns the number of offsets in `topic` that a share group has neither sent again nor discarded.
-    /// Reads no records, so the dead letters of other groups in that topic count, too.
+    /// Returns the number of offsets in `topic` that were neither resent nor discarded for a share group. It
+    /// reads no records, so dead letters of other groups in the same topic are counted too.
     pub async fn waiting_dead_letters(&self, group: &str, topic: &str) -> Result<i64, ResendError> {
         let parts = Progress::read(self, group, topic).await?.parts;
         let gaps = parts.into_values().flat_map(|part| part.handled.gaps(part.offsets));

@@ -5,7 +5,8 @@ use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
 use crate::Abort;
 
-/// Codes after which every call is retried: another node must be asked, or the node is loading.
+/// Error codes that every call retries, because the request must go to another node or the node is still
+/// loading.
 const ALWAYS_RETRIED: &[ErrorCode] = &[
     ErrorCode::NOT_CONTROLLER,
     ErrorCode::NOT_COORDINATOR,
@@ -49,12 +50,12 @@ const TEMPORARY: &[ErrorCode] = &[
     ErrorCode::SHARE_SESSION_LIMIT_REACHED,
 ];
 
-/// An error that the caller of [`Client::call`](crate::Client::call) chooses.
+/// The error type of [`Client::call`](crate::Client::call), which the caller chooses.
 pub trait Failure: From<Error> {
     /// True if the same request can succeed soon, so that the client sends it again.
     fn is_retriable(&self) -> bool;
 
-    /// Returns a text for the user, who waits because of this error. By default, there is none.
+    /// Returns a message that tells the user why the call is being retried. By default, there is none.
     fn reason(&self) -> Option<String> {
         None
     }
@@ -67,25 +68,26 @@ pub enum Error {
     /// A response has an error code.
     #[error("{}", explain(*code, message.as_deref()))]
     Code { code: ErrorCode, message: Option<String>, retriable: bool },
-    /// A response has an error code for a known object.
+    /// A response has an error code, with the action that failed as context.
     #[error("cannot {action}: {}", explain(*code, None))]
     Failed { action: Action, code: ErrorCode, retriable: bool },
-    /// The cluster announces no address for the receiver of a request.
+    /// The cluster advertises no address for the destination of a request.
     #[error("{} is not running, or does not belong to the cluster", node_name(*id))]
     UnknownNode { call: String, id: Option<NodeId> },
-    /// A broker lacks the listener that other brokers use.
+    /// A broker does not have the inter-broker listener.
     #[error("broker {id} has no listener {listener}. Add it")]
     NoListener { id: NodeId, listener: String },
-    /// A node cannot be connected, has closed the connection, or has not answered in time.
+    /// The connection to a node failed or was closed, or the request timed out.
     #[error(
-        "no answer from {address} ({reason}). Check the address, the security protocol, and that the node runs"
+        "no answer from {address} ({reason}). Check the address, the security protocol, and that the node \
+         is running"
     )]
     Unreachable { call: String, address: String, reason: String },
     /// The TLS handshake has failed.
     #[error("the TLS handshake with {address} failed ({reason}). Check the protocol and the certificates")]
     Handshake { address: String, reason: String },
-    /// The SASL login has failed.
-    #[error("the login at {address} failed ({reason}). Check the mechanism and the credentials")]
+    /// SASL authentication failed.
+    #[error("authentication with {address} failed ({reason}). Check the mechanism and the credentials")]
     Login { address: String, reason: String },
     /// The node and the client have no common version of an API.
     #[error("the node at {address} does not support {api}")]
@@ -93,17 +95,17 @@ pub enum Error {
     /// A response cannot be decoded, or a request cannot be encoded.
     #[error("the exchange with {address} failed ({reason}). Check that the port is a Kafka listener")]
     Malformed { address: String, reason: String },
-    /// A response exceeds the memory that the caller has given to the client. `head` has its first bytes.
+    /// A response exceeds the client's memory limit. `head` contains its first bytes.
     #[error("a response of {bytes} bytes is too large")]
     TooLong { bytes: usize, head: bytes::Bytes },
-    /// A fetched batch is damaged.
+    /// A fetched batch is corrupt.
     #[error("a batch of {at} is invalid: {reason}")]
     Corrupt { at: TopicPartition, reason: BatchError },
     /// A consumer has no valid offset, and no policy to choose one.
     #[error("the partitions {partitions:?} have no valid offset. Set auto.offset.reset")]
     NoOffset { partitions: Vec<TopicPartition> },
-    /// The members of a group are no consumers.
-    #[error("group {group} is no consumer group: its protocol is {protocol}")]
+    /// The members of a group are not consumers.
+    #[error("group {group} is not a consumer group: its protocol is {protocol}")]
     NoConsumerGroup { group: String, protocol: String },
     /// A Streams group has no topology yet.
     #[error("the Streams group {group} has no topology yet")]
@@ -131,7 +133,7 @@ pub enum Action {
     /// Describes this transactional id.
     #[error("describe the transactional id {0}")]
     DescribeTransaction(String),
-    /// Takes the producer id away from this transactional id.
+    /// Fences the producer of this transactional id.
     #[error("fence the producer of the transactional id {0}")]
     Fence(String),
     /// Describes the producers of a partition.
@@ -139,7 +141,7 @@ pub enum Action {
     DescribeProducers {
         /// The partition.
         at: TopicPartition,
-        /// The broker that was asked. `None` stands for the leader.
+        /// The broker that the request was sent to, or `None` for the leader.
         broker: Option<NodeId>,
     },
     /// Aborts a transaction on one partition.
@@ -148,8 +150,8 @@ pub enum Action {
 }
 
 impl Error {
-    /// Returns the error for a code in a response. It is retriable if another node must be asked, or the
-    /// node is loading.
+    /// Returns the error for a code in a response. It is retriable if the request must go to another node, or
+    /// the node is still loading.
     pub fn from_code(code: ErrorCode, message: Option<&str>) -> Self {
         Self::Code { code, message: message.map(str::to_owned), retriable: ALWAYS_RETRIED.contains(&code) }
     }
@@ -182,7 +184,8 @@ impl Error {
         }
     }
 
-    /// Makes the error retriable if Kafka's protocol marks its code so, such as `LEADER_NOT_AVAILABLE`.
+    /// Makes the error retriable if Kafka's protocol marks its code as retriable, such as
+    /// `LEADER_NOT_AVAILABLE`.
     #[must_use]
     pub fn retriable_if_temporary(mut self) -> Self {
         if let Self::Code { code, retriable, .. } | Self::Failed { code, retriable, .. } = &mut self {
@@ -238,7 +241,7 @@ fn explain(code: ErrorCode, message: Option<&str>) -> String {
 }
 
 fn node_name(id: Option<NodeId>) -> String {
-    id.map_or_else(|| "the node to ask".to_owned(), |id| format!("node {id}"))
+    id.map_or_else(|| "the target node".to_owned(), |id| format!("node {id}"))
 }
 
 fn names(failed: &[(TopicPartition, ErrorCode)]) -> String {

@@ -15,32 +15,33 @@ use ottla_types::{NodeId, TopicId, TopicPartition};
 
 use crate::{Client, Error, To, aborted::Aborted, client::TOPIC_ID_VERSION, skipped::too_large, topic_name};
 
-/// Longest time for a response, unless the client's request timeout is shorter. Then the fetch fails.
+/// Timeout of a fetch, unless the client's request timeout is shorter.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limits of a fetch. The first batch comes whole, even if it is larger.
+/// Limits of a fetch. The first batch is returned in full even if it exceeds them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FetchOptions {
     /// Longest time in milliseconds that the leader waits for records.
     pub wait_ms: i32,
-    /// Most bytes of the response.
+    /// Maximum size of the response in bytes.
     pub max_bytes: i32,
-    /// Most bytes of one partition.
+    /// Maximum bytes per partition.
     pub partition_bytes: i32,
     /// True for `read_committed`: the response ends before open transactions, and lists aborted ones.
     pub is_committed: bool,
 }
 
-/// The place in a partition at which a fetch begins.
+/// The position in a partition at which a fetch begins.
 #[derive(Clone, Debug)]
 pub struct Position {
     /// The partition.
     pub at: TopicPartition,
-    /// The first wanted offset.
+    /// The fetch offset.
     pub offset: i64,
     /// Leader epoch of the record before the offset, or -1. With it, the leader reports a diverging log.
     pub last_epoch: i32,
-    /// Excludes a later topic with the same name, if all positions of a fetch have an id.
+    /// Guards against reading from a recreated topic of the same name. Used only if all positions of a fetch
+    /// have an id.
     pub topic_id: Option<TopicId>,
 }
 
@@ -116,10 +117,12 @@ pub struct FetchedRecord<'a> {
     pub is_aborted: bool,
 }
 
-/// Passes the records within `offsets` to `each`, without transaction markers. Moves the start of `offsets`
-/// behind them. Returns false if `each` has returned false. Then `offsets` begins with that record.
-/// With `hides_aborted`, batches of aborted transactions are skipped without decoding. `record_limit` is the
-/// maximum size of a decompressed record in bytes.
+/// Passes the records within `offsets` to `each`, skipping transaction markers, and advances the start of
+/// `offsets` past them. If `each` returns false, this function does too, and `offsets` then starts at that
+/// record.
+///
+/// With `hides_aborted`, the batches of aborted transactions are skipped without being decoded.
+/// `record_limit` is the maximum size of a decompressed record in bytes.
 ///
 /// # Errors
 /// A batch is malformed, its checksum is wrong, or a record is too large.
@@ -144,18 +147,19 @@ pub fn read_records(
     if is_too_large { Err(BatchError::TooLarge { limit: record_limit as u64 }) } else { Ok(goes_on) }
 }
 
-/// A step of [`scan_records`]. `bytes` is the decompressed size, as far as it is known.
+/// An item that [`scan_records`] reports. `bytes` is the decompressed size, as far as it is known.
 #[expect(missing_docs, reason = "the fields are those of a record")]
 pub enum Found<'a> {
-    /// A wanted record.
+    /// A record in the requested range.
     Record(FetchedRecord<'a>),
-    /// A wanted record that exceeds the limit, or whose codec has a block that does.
+    /// A record in the requested range that exceeds the limit, or is in a compression block that does.
     TooLarge { offset: i64, timestamp: i64, bytes: usize },
-    /// A record before the wanted ones. A small batch can have millions, so the caller may give up.
+    /// A record before the requested range. These are reported so that the caller can abort, because a small
+    /// compressed batch can contain millions.
     Earlier { bytes: usize },
 }
 
-/// Same as [`read_records`], but `each` also learns of the records that it does not get.
+/// Like [`read_records`], but also tells `each` about records that are skipped as too large or too early.
 ///
 /// # Errors
 /// A batch is malformed, or its checksum is wrong.

@@ -1,10 +1,10 @@
-//! A Kafka client. It finds the right node, agrees on versions, and retries.
+//! A Kafka client that routes each request to the right node, negotiates API versions, and retries.
 //!
-//! [`Client::call`] sends any request. Requests that several callers need are further functions of
-//! [`Client`]. They fail with an [`Error`]. A caller with its own type of errors implements [`Failure`].
+//! [`Client::call`] sends any request. Requests that several callers need have their own methods on
+//! [`Client`], which fail with an [`Error`]. A caller with its own error type implements [`Failure`].
 //!
-//! [`Client::produce`] and [`Client::fetch`] make one attempt at one leader. [`Producer`] and [`Consumer`]
-//! add state and retries (ADR 0037).
+//! [`Client::produce`] and [`Client::fetch`] make a single attempt against one leader. [`Producer`] and
+//! [`Consumer`] add state and retries (ADR 0037).
 //!
 //! The future of [`Client::call`] is `Send` if its closures are `Send` and `Sync`. The compiler cannot always
 //! prove this for [`Client::retry`] and the functions that use it.

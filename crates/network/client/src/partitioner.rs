@@ -1,4 +1,4 @@
-//! The partition of a key, which is the same for all clients of Kafka.
+//! Maps a key to a partition in the same way as Kafka's default partitioner.
 
 use ottla_types::murmur2;
 

@@ -21,7 +21,8 @@ pub struct ProduceOptions {
     pub acks_all: bool,
     /// Milliseconds that the leader waits for its in-sync replicas.
     pub timeout_ms: i32,
-    /// Excludes a later topic with the same name, if the leader supports topic ids in Produce.
+    /// Guards against writing to a recreated topic of the same name, if the leader supports topic ids in
+    /// Produce.
     pub topic_id: Option<TopicId>,
 }
 
@@ -29,7 +30,8 @@ impl Client {
     /// Sends a batch once, and waits for `left` at most.
     ///
     /// # Errors
-    /// [`Error::Code`] is the leader's answer. After any error, the batch may still be written.
+    /// [`Error::Code`] is an error returned by the leader. After any error, the batch may still have been
+    /// written.
     pub fn produce<'a>(
         &'a self,
         leader: NodeId,
@@ -59,7 +61,8 @@ impl Client {
     }
 }
 
-/// Writes to one partition in order, with retries. With `acks=all`, a repeated batch is written only once.
+/// Writes to one partition in order, with retries. With `acks=all` it is idempotent, so a retried batch is
+/// written only once.
 pub struct Producer<'a> {
     client: &'a Client,
     at: TopicPartition,
@@ -78,7 +81,8 @@ impl<'a> Producer<'a> {
     /// Writes a batch, and waits for the acknowledgement.
     ///
     /// # Errors
-    /// The error of the last attempt. The batch may still be written, so the next one gets a new producer id.
+    /// The error of the last attempt. The batch may still have been written, so the next batch uses a new
+    /// producer id.
     pub fn send(&mut self, batch: BatchBuilder) -> LocalBoxFuture<'_, Result<(), Error>> {
         let client = self.client;
         Box::pin(async move {
@@ -87,7 +91,7 @@ impl<'a> Producer<'a> {
                 Some(identity) => identity,
                 None => self.new_identity().await?,
             };
-            // Sequences begin at 0 again after the largest number.
+            // Sequence numbers wrap around to 0.
             let base_sequence = identity.base_sequence.wrapping_add(batch.records_count()) & i32::MAX;
             let batch = batch.producer(identity).build();
             client.retry(async |left| self.attempt(batch.clone(), left).await).await?;

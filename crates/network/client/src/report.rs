@@ -1,4 +1,4 @@
-//! Asks a broker for its report (ADR 0067).
+//! Sends Ottla's own OttlaReport request to a broker (ADR 0067).
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use ottla_types::NodeId;
 use crate::{Client, To};
 
 impl Client {
-    /// Returns `None` if the broker runs Kafka, refuses, or does not answer in time.
+    /// Returns a broker's report, or `None` if the broker runs Apache Kafka, refuses the request, or does not
+    /// respond in time.
     pub fn report<'a>(
         &'a self,
         to: To<'a>,
@@ -23,7 +24,7 @@ impl Client {
         })
     }
 
-    /// Asks a leader which record waits at each topic, partition and offset.
+    /// Queries a leader for the next record at each given topic, partition and offset.
     pub async fn probe(
         &self,
         leader: NodeId,

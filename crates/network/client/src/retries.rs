@@ -1,4 +1,4 @@
-//! Pauses between the attempts of one call.
+//! Backoff and timeout for the retries of one call.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use crate::Failure;
 
 /// Wait before a request is sent again.
 const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
-/// Time after which the user learns why a call waits.
+/// Time after which the user is told why a call is still waiting.
 pub(crate) const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
-/// The attempts of one call.
+/// The retry state of one call.
 pub(crate) struct Retries<'a> {
-    /// The thing that the call waits for.
+    /// What the call is waiting for, as named in the message to the user.
     pub(crate) name: &'a str,
     start: Instant,
     timeout: Duration,
     backoff: Backoff,
     /// Wait before the next attempt. Zero before the first one.
     pause: Duration,
-    /// `None` after the notice was given.
+    /// Callback for the message to the user. `None` once it has been called.
     notice: Option<fn(&str)>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Retries<'a> {
     }
 }
 
-/// Returns the notice about a call that may take `left` more.
+/// Formats the message about a call that is still waiting, and times out after `left`.
 pub(crate) fn waiting(name: &str, left: Duration, reason: Option<String>) -> String {
     let reason = reason.map(|reason| format!(": {}", reason.trim_end_matches('.'))).unwrap_or_default();
     format!("Waiting up to {} s more for {name}{reason}.", left.as_millis().div_ceil(1000))

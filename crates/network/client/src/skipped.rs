@@ -1,4 +1,7 @@
-//! Names the offsets of a batch that is too large to read, so that one fetch serves them all.
+//! Skips a batch that is too large to read.
+//!
+//! The batch header shows which offsets the batch covers, so all of them can be reported as too large at
+//! once, instead of fetching the same batch again for each offset.
 
 use std::ops::Range;
 
@@ -7,11 +10,12 @@ use ottla_records::{BatchHeader, NO_TIMESTAMP};
 
 use crate::Found;
 
-/// Lowest number of bytes that each offset counts, so that callers reach their limits.
+/// Minimum size in bytes reported for each offset, so that the callers' byte limits also bound the number of
+/// offsets.
 const MIN_COST: usize = 32;
 
-/// Same as [`scan_records`](crate::scan_records) for the fields of [`Error::TooLong`](crate::Error::TooLong),
-/// after a fetch of one partition from the start of `offsets`.
+/// Like [`scan_records`](crate::scan_records), for a fetch of one partition from the start of `offsets` that
+/// failed with [`Error::TooLong`](crate::Error::TooLong). `bytes` and `head` are the fields of that error.
 pub fn scan_skipped(
     bytes: usize,
     head: &[u8],
@@ -19,7 +23,7 @@ pub fn scan_skipped(
     each: &mut dyn FnMut(Found<'_>) -> bool,
 ) -> bool {
     let offset = offsets.start;
-    // A batch that explains only a part of the size may be readable.
+    // Skip the whole batch only if it accounts for the size of the response. A smaller batch may be readable.
     let is_cause =
         |header: &BatchHeader| header.size_in_bytes() + head.len() >= bytes && header.next_offset() > offset;
     let (goes_on, next) = match first_header(head).filter(is_cause) {
@@ -32,7 +36,8 @@ pub fn scan_skipped(
     goes_on
 }
 
-/// Passes the wanted offsets of a batch to `each`. They share the `bytes` that the attempt has cost.
+/// Reports each offset of a batch that is within `offsets` as too large. The `bytes` that the attempt cost
+/// are divided among the batch's offsets.
 pub(crate) fn too_large(
     header: &BatchHeader,
     bytes: usize,
@@ -46,15 +51,17 @@ pub(crate) fn too_large(
     })
 }
 
-/// Reads the start of a Fetch response of version 12. The codec only decodes whole responses.
+/// Finds the first batch header in a prefix of a version 12 Fetch response. This is parsed by hand because
+/// the codec decodes only complete responses.
 fn first_header(head: &[u8]) -> Option<BatchHeader> {
-    // These bytes have the header's tags, the throttle time, the error, the session and the number of topics.
+    // Skip the header's tagged fields, the throttle time, the error code, the session id and the topic count.
     let mut rest = head.get(12..)?;
     let name = length(&mut rest)?;
-    // The number of partitions, the index, the error and three offsets follow.
+    // Skip the topic name, the partition count, the partition index, the error code and three offsets.
     rest = rest.get(name + 31..)?;
     let aborted = length(&mut rest)?;
-    // Each transaction has a producer, an offset and tags. The preferred replica follows.
+    // Skip the aborted transactions (producer id, first offset, tagged fields) and the preferred read
+    // replica.
     rest = rest.get(aborted * 17 + 4..)?;
     length(&mut rest)?;
     BatchHeader::parse(rest).ok()

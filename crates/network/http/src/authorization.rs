@@ -1,7 +1,7 @@
-//! Logins of programs, which send `Authorization` or a certificate with each request.
+//! Authenticates API clients, which send an `Authorization` header or a certificate with every request.
 //!
-//! Only a connection remembers its login. A shared cache in front of the gate would confirm guessed passwords
-//! without any limit.
+//! A successful authentication is cached only per connection. A shared cache in front of the gate would let
+//! an attacker confirm guessed passwords without being rate limited.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,10 +14,10 @@ use tokio::time::Instant;
 
 use crate::{CheckPassword, Gate, Login, LoginError, RECHECK, Remote};
 
-/// Maximum number of remembered passwords. Beyond it, all are forgotten.
+/// Maximum number of cached passwords. When it is reached, the cache is cleared.
 const MAX_PASSWORDS: usize = 4096;
 
-/// The login of a connection. Each of its requests has this in its extensions.
+/// The cached authentication of a connection, which each of its requests carries in its extensions.
 #[derive(Clone, Default)]
 pub(crate) struct Visit(Arc<Mutex<Option<Known>>>);
 
@@ -30,8 +30,8 @@ struct Known {
 }
 
 impl Gate {
-    /// Returns the user of a request with Basic, Bearer, a certificate, or no credentials. A credential
-    /// that has changed or expired works for at most one further second.
+    /// Authenticates a request that has Basic or Bearer credentials, a certificate, or no credentials, and
+    /// returns its user. A credential that has changed or expired keeps working for at most one second.
     ///
     /// # Errors
     /// The reason for the refusal. Without any credentials, it is [`LoginError::NoPasswords`].
@@ -69,13 +69,13 @@ impl Gate {
             }
             _ => (self.user_without_password(remote).ok_or(LoginError::NoPasswords)?, None),
         };
-        // A clone of the header would keep the connection's whole buffer.
+        // Copy the bytes, because a clone of the header would keep the connection's whole buffer alive.
         let header = header.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok());
         Ok(Known { header, certified: remote.certified.clone(), user, login, checked: Instant::now() })
     }
 }
 
-/// Returns name and password. A token has the empty name.
+/// Returns the user name and password. For a bearer token, the name is empty.
 fn credentials(header: &HeaderValue) -> Option<(String, String)> {
     let (scheme, rest) = header.to_str().ok()?.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
@@ -86,7 +86,8 @@ fn credentials(header: &HeaderValue) -> Option<(String, String)> {
     scheme.eq_ignore_ascii_case("basic").then(|| (name.to_owned(), password.to_owned()))
 }
 
-/// Returns a check that hashes a right password with SCRAM only once, until the user's credentials change.
+/// Wraps a password check in a cache, so that a correct password goes through SCRAM's hashing only once,
+/// until the user's credentials change.
 pub fn remembering(check: CheckPassword) -> CheckPassword {
     let accepted = Mutex::new(HashMap::<(String, String, [u8; 32]), Arc<Login>>::new());
     Box::new(move |listener, name, password| {

@@ -1,4 +1,4 @@
-//! Checks the host names and the logins of a [`Site`].
+//! Checks the `Host` header of requests to a [`Site`], and authenticates its clients.
 
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -24,13 +24,15 @@ use crate::{
     lines::Lines,
 };
 
-/// Maximum size in bytes of a password or token. A longer one is wrong. Each login keeps its token in memory.
+/// Maximum size in bytes of a password or token; a longer one is rejected. It is limited because each
+/// [`Login`] keeps its token in memory.
 const MAX_PASSWORD: usize = 16 << 10;
 
-/// Checks a name and a password as the Kafka listener in the first argument does. May block.
+/// Checks a user name and password in the same way as a Kafka listener. The arguments are the listener, the
+/// name and the password. May block.
 pub type CheckPassword = Box<dyn Fn(&str, &str, &str) -> Option<Login> + Send + Sync>;
 
-/// A login with a password or a token.
+/// A successful authentication with a password or a token.
 pub struct Login {
     /// The user.
     pub user: Principal,
@@ -42,18 +44,18 @@ pub struct Login {
     pub has_credential: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// The reason why a login has failed.
+/// The reason why authentication failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginError {
     /// The name or the password is wrong.
     Wrong,
-    /// Too many logins with this name have failed in the last minute.
+    /// Too many attempts with this name have failed in the last minute.
     TooMany,
-    /// The site accepts no password from this visitor.
+    /// The site does not accept passwords from this client.
     NoPasswords,
 }
 
-/// Decides which visitors a site serves, and as which users.
+/// Decides which clients a site serves, and as which users.
 pub struct Gate {
     pub(crate) site: Site,
     configs: watch::Receiver<Arc<BrokerConfig>>,
@@ -61,10 +63,10 @@ pub struct Gate {
     clock: Arc<dyn Clock>,
     check: CheckPassword,
     guesses: Mutex<Guesses>,
-    /// Passwords are checked one by one, so that parallel attempts cannot exceed the limits.
+    /// Serializes password checks, so that parallel attempts cannot exceed the rate limits.
     turn: Arc<Semaphore>,
     lines: Lines,
-    /// The secret key of the marks.
+    /// The secret hash key for [`mark`](Self::mark).
     marks: RandomState,
 }
 
@@ -91,8 +93,8 @@ impl Gate {
         })
     }
 
-    /// True if the request's `Host` belongs to this node. Otherwise a web page may have caused the request,
-    /// after its name server has pointed the page's own name at this machine (DNS rebinding).
+    /// True if the request's `Host` belongs to this node. This protects against DNS rebinding, in which a
+    /// malicious web page points its own host name at this machine in order to send requests to it.
     pub(crate) fn knows_host(&self, headers: &HeaderMap) -> bool {
         let host = headers.get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |it| it.0);
@@ -103,16 +105,17 @@ impl Gate {
         is_address || (!name.is_empty() && known.any(|known| known.eq_ignore_ascii_case(name)))
     }
 
-    /// Returns the ways to log in.
+    /// Returns the authentication methods that the site accepts.
     ///
     /// # Errors
-    /// Whole sentences that tell why there is no way, with the remedy.
+    /// No method is available. The error explains in full sentences why, and how to fix it.
     pub fn entrances(&self) -> Result<Vec<Entrance>, String> {
         let config = self.configs.borrow().clone();
         self.site.entrances(&config, &self.image.get())
     }
 
-    /// Returns the user of a visitor that needs no password.
+    /// Returns the user of a client that needs no password, because the site is open or the client has a
+    /// certificate.
     pub fn user_without_password(&self, remote: &Remote) -> Option<Principal> {
         self.entrances().ok()?.iter().find_map(|entrance| match entrance {
             Entrance::Open => Some(Principal::anonymous()),
@@ -121,7 +124,7 @@ impl Gate {
         })
     }
 
-    /// Returns the Kafka listeners whose passwords this visitor may use.
+    /// Returns the Kafka listeners whose passwords this client may use.
     pub fn password_listeners(&self, remote: &Remote) -> Vec<String> {
         let usable = |entrance| match entrance {
             Entrance::Password { needs_certificate: true, .. } if remote.certified.is_none() => None,
@@ -131,7 +134,7 @@ impl Gate {
         self.entrances().into_iter().flatten().filter_map(usable).collect()
     }
 
-    /// True if the same login would still succeed. Ask this for each request.
+    /// True if the same authentication would still succeed. Call this for every request.
     pub fn is_current(&self, login: &Login, remote: &Remote) -> bool {
         self.password_listeners(remote).contains(&login.listener) && (login.has_credential)()
     }
@@ -158,7 +161,7 @@ impl Gate {
         let turn = self.turn.clone().acquire_owned().await;
         let delay = self.guesses.lock().delay_ms(&name, from, self.clock.ticks());
         sleep(millis(delay.ok_or(LoginError::TooMany)?)).await;
-        // The thread keeps the turn and counts the failure, even if the visitor hangs up.
+        // The blocking task holds the permit and counts the failure, even if the client disconnects.
         let checked = spawn_blocking(move || {
             let _turn = turn;
             let check = |listener: &String| (self.check)(listener, &name, &password);
@@ -171,8 +174,8 @@ impl Gate {
         checked.await.ok().flatten().ok_or(LoginError::Wrong)
     }
 
-    /// Returns the mark for a browser that has logged in with this name. With it, the next login of that name
-    /// does not wait behind strangers. It is valid until this process ends.
+    /// Returns a token for a browser that has logged in with this name. With it, the next login of that name
+    /// gets its own queue instead of waiting behind unknown clients. It is valid until this process exits.
     pub fn mark(&self, name: &str) -> u64 {
         self.marks.hash_one(name)
     }
@@ -251,7 +254,7 @@ mod tests {
         Remote { forwarded_for: Some([192, 0, 2, number].into()), ..visitor() }
     }
 
-    /// Starts 200 guesses of different names. They have the mark of a user's own name.
+    /// Starts 200 guesses for different names. Each presents a valid mark, but for the attacker's own name.
     fn flood(gate: &Arc<Gate>, from: fn(u8) -> Remote) -> JoinSet<bool> {
         let guess = |gate: Arc<Gate>, number: u8| async move {
             let mark = gate.mark("mallory").to_string();

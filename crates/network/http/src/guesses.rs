@@ -1,7 +1,8 @@
-//! Limits the guessing of passwords.
+//! Rate limits password guessing.
 //!
-//! Behind a proxy, all visitors have one address. So only the guessed name is ever refused. Guesses of many
-//! names are slowed down instead.
+//! Behind a proxy, all clients share one address, so blocking an address would lock everybody out. Attempts
+//! are therefore refused only for the user name that is being guessed, and guessing across many names is
+//! slowed down instead.
 
 use std::{
     collections::VecDeque,
@@ -11,16 +12,17 @@ use std::{
 
 use ottla_types::Millis;
 
-/// Time for which a failed login counts, in milliseconds.
+/// Time for which a failed attempt counts, in milliseconds.
 const WINDOW_MS: i64 = 60_000;
 /// Maximum number of failures for one name from one address. Further attempts are refused.
 const MAX_ADDRESS_FAILURES: usize = 10;
 /// The same limit for one name from all addresses.
 const MAX_NAME_FAILURES: usize = 100;
-/// Milliseconds after a failure in which no password is checked. This also limits the remembered failures.
+/// Milliseconds after a failure during which no password is checked. This also bounds the number of stored
+/// failures.
 const PAUSE_MS: i64 = 50;
 
-/// The failed logins of the last minute, oldest first.
+/// The failed attempts of the last minute, oldest first.
 #[derive(Default)]
 pub(crate) struct Guesses {
     failures: VecDeque<Failure>,
@@ -29,7 +31,8 @@ pub(crate) struct Guesses {
 
 struct Failure {
     at: Millis,
-    /// A hash, because names can be long, and users type passwords into their field.
+    /// Stored as a hash, because names can be long, and users sometimes type their password into the name
+    /// field.
     name: u64,
     from: IpAddr,
 }
@@ -39,7 +42,7 @@ impl Guesses {
     pub(crate) fn delay_ms(&mut self, name: &str, from: IpAddr, now: Millis) -> Option<i64> {
         self.failures.retain(|failure| now.since(failure.at) < WINDOW_MS);
         let hash = self.key.hash_one(name);
-        // All users of OAuth have the empty name, and their tokens cannot be guessed.
+        // Exempt the empty name, which all OAuth users share. Their tokens cannot be guessed.
         let own = self.failures.iter().filter(|failure| failure.name == hash && !name.is_empty());
         let is_allowed = own.clone().count() < MAX_NAME_FAILURES
             && own.filter(|failure| failure.from == from).count() < MAX_ADDRESS_FAILURES;
@@ -51,7 +54,8 @@ impl Guesses {
     }
 }
 
-/// Returns the part of an address that a machine cannot choose freely. In IPv6, that is the first half.
+/// Returns the part of an address that a client cannot choose freely: all of an IPv4 address, or the /64
+/// prefix of an IPv6 address.
 pub(crate) fn machine(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),

@@ -1,8 +1,9 @@
 //! The HTTP server: connections, TLS and limits. Other crates only add routes (ADR 0034).
 //!
-//! Each listener has its own limits. So browsers cannot keep a health check from its answer.
+//! Each listener has its own limits, so that browsers cannot starve health checks.
 //!
-//! A listener for users is a [`Site`]. Its [`Gate`] checks host names and logins (ADR 0065).
+//! A listener that serves users is a [`Site`]. Its [`Gate`] checks host names and authenticates clients (ADR
+//! 0065).
 
 mod authorization;
 mod gate;
@@ -46,27 +47,27 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, rustls::pki_types::CertificateDer};
 use tracing::{debug, warn};
 
-/// Maximum number of connections of a listener. Beyond it, the visitor with the most loses its oldest one
-/// without a request, or else its oldest one.
+/// Maximum number of connections per listener. At the limit, the client with the most connections loses one:
+/// the oldest that has not sent a request, or else the oldest.
 const MAX_CONNECTIONS: usize = 256;
-/// Maximum size in bytes of a request without its body. A longer one gets an error.
+/// Maximum size in bytes of a request head (request line and headers). A larger one gets an error.
 const MAX_HEAD: usize = 64 << 10;
-/// Longest time for a TLS handshake, and for the head of each request. So it also ends idle connections.
+/// Timeout for a TLS handshake, and for reading each request head, which also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time until a connection's first request: a TLS handshake and a head. Then it is closed.
+/// A connection is closed if the TLS handshake and the first request head together take longer than this.
 const FIRST_TIMEOUT: Duration = HEAD_TIMEOUT.saturating_mul(2);
 /// Longest time from the head of a request to the end of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Replaces [`MAX_HEAD`] for programs, which have many connections and no cookies. A token of 16 KiB fits.
+/// Replaces [`MAX_HEAD`] for API clients, which have many connections and no cookies. A token of 16 KiB fits.
 const MAX_API_HEAD: usize = 20 << 10;
-/// Longest time between two requests of a program. Most clients close their idle connections
-/// earlier, so their requests do not meet a closing one.
+/// Idle timeout for API clients. Most clients close idle connections sooner, so their requests do not race
+/// with the server closing the connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for which a program's connection keeps its user. Then the credentials are checked again.
+/// How long the authentication of an API connection is cached before the credentials are checked again.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The limits in which listeners differ.
+/// The limits that differ between listeners.
 #[derive(Clone, Copy)]
 struct Rules {
     connections: usize,
@@ -78,7 +79,7 @@ struct Rules {
     allows_half_close: bool,
 }
 
-/// The rules for few visitors.
+/// The limits for listeners with few clients.
 const STRICT: Rules = Rules {
     connections: MAX_CONNECTIONS,
     head_bytes: MAX_HEAD,
@@ -93,24 +94,25 @@ const STRICT: Rules = Rules {
 pub struct Remote {
     /// Address of the client.
     pub address: SocketAddr,
-    /// The visitor that the client names, if it is a proxy. Any client can claim that, so it proves nothing.
+    /// The original client according to `X-Forwarded-For`. It is untrusted, because any client can send that
+    /// header.
     pub forwarded_for: Option<IpAddr>,
     /// Identity from the client's TLS certificate. `None` if it has sent none that is still valid.
     pub certified: Option<Principal>,
 }
 
-/// The state of a connection that its listener sees.
+/// The per-connection state that the listener needs for timeouts and eviction.
 #[derive(Default)]
 struct Connection {
     /// True after the first request. Each request marks it as changed.
     asked: watch::Sender<bool>,
     evicted: Notify,
     machine: Option<IpAddr>,
-    /// The visitor that a proxy has named in the last request.
+    /// The original client according to `X-Forwarded-For` in the last request.
     visitor: parking_lot::Mutex<Option<IpAddr>>,
 }
 
-/// The certificates of a client, its own first.
+/// A client's certificate chain, with the end-entity certificate first.
 type Chain = Vec<CertificateDer<'static>>;
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -123,7 +125,8 @@ pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, r
     Task::start(name, serve(listener, tls, routes, STRICT))
 }
 
-/// Starts a service for many programs, which keep their connections open. Its routes call [`Gate::user_of`].
+/// Starts a service for many API clients with persistent connections. Its routes call [`Gate::user_of`] to
+/// authenticate them.
 pub fn start_api(
     name: &'static str,
     listener: TcpListener,
@@ -193,7 +196,8 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rul
     }
 }
 
-/// Closes connections at the limit. A long list loses several, so that few accepts have to walk it.
+/// Evicts connections if the limit is reached. With a high limit, several are evicted at once, so that few
+/// accepts have to scan the list.
 fn make_room(open: &mut VecDeque<Weak<Connection>>, limit: usize) {
     if open.len() < limit {
         return;
@@ -215,7 +219,8 @@ fn frequencies<T: Ord>(items: Vec<T>) -> Vec<usize> {
     items.iter().map(|it| counts[&it]).collect()
 }
 
-/// Ends when the first request is late, or the last one is too old. A client may not read its response.
+/// Completes when the first request is late, or when `limit` has passed since the last one. This also catches
+/// a client that never reads its response.
 async fn overdue(mut asked: watch::Receiver<bool>, limit: Duration) {
     let mut wait = FIRST_TIMEOUT;
     while let Ok(Ok(())) = timeout(wait, asked.changed()).await {
@@ -270,7 +275,8 @@ async fn handshake(stream: TcpStream, tls: &Tls) -> Result<(Box<dyn Stream>, Cha
     Ok((Box::new(stream), chain))
 }
 
-/// Returns the user of a certificate. Later requests ask again, because a live page keeps its connection.
+/// Returns the user of a certificate. This is checked again for later requests, because a page with live
+/// updates keeps its connection open.
 fn certified(tls: &Tls, chain: &Chain, address: SocketAddr) -> Option<Principal> {
     let user =
         tls.current_user(chain).inspect_err(|why| debug!("Ignoring the certificate of {address}: {why}"));
@@ -322,7 +328,7 @@ mod tests {
             idle.push(connect(address).await);
         }
         assert!(ask(connect(address).await, LAST).await.ends_with("hello"));
-        // This connection is still open, so the first answer has not waited for timeouts.
+        // This connection is still open, which shows that the first response did not wait for idle timeouts.
         assert!(ask(idle.pop().expect("a connection"), LAST).await.ends_with("hello"));
         assert_eq!(ask(idle.swap_remove(0), LAST).await, "", "the oldest connection is closed");
     }

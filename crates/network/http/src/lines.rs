@@ -1,7 +1,9 @@
-//! The order in which passwords are checked (ADR 0071).
+//! Fair queuing for password checks (ADR 0071).
 //!
-//! Only the first attempt of each line waits for the check, so a flood delays only its own line. No line gets
-//! more guesses than the limits allow. So a visitor that lies about its line gains no guess.
+//! Passwords are checked one at a time, so a flood of guesses could delay everybody else. Attempts therefore
+//! first wait in a queue ([`Line`]) for their source, and only the head of each queue competes for the check,
+//! so that a flood delays only its own queue. The rate limits apply regardless of the queue, so a client that
+//! lies about its source gains no extra guesses.
 
 use std::{
     collections::BTreeMap,
@@ -17,19 +19,20 @@ use crate::{Remote, guesses::machine};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Line {
-    /// The browsers with this mark.
+    /// The browsers that have logged in before and present this mark.
     Known(u64),
-    /// A machine, and the visitor that it names. This line leads into that of the machine.
+    /// A source address and the client that it names in `X-Forwarded-For`. This queue feeds into that of the
+    /// source address.
     Behind(IpAddr, Option<IpAddr>),
     Machine(IpAddr),
 }
 
-/// The lines that are in use. The number of connections limits them.
+/// The queues in use. Their number is bounded by the connection limit.
 #[derive(Default)]
 pub(crate) struct Lines(Mutex<BTreeMap<Line, Arc<Semaphore>>>);
 
 impl Lines {
-    /// Waits until an attempt is the first of its lines. The caller has verified `mark`.
+    /// Waits until an attempt is at the head of all its queues. The caller must have verified `mark`.
     pub(crate) async fn enter(&self, remote: &Remote, mark: Option<u64>) -> Vec<OwnedSemaphorePermit> {
         let from = machine(remote.address.ip());
         let lines = match mark {
@@ -50,7 +53,8 @@ impl Lines {
     }
 }
 
-/// Returns the address that the nearest proxy has added. The visitor may have written all earlier ones.
+/// Returns the last address in `X-Forwarded-For`, which the nearest proxy added. The client may have forged
+/// all earlier ones.
 pub(crate) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
     let list = headers.get_all("x-forwarded-for").iter().next_back()?;
     let last = str::from_utf8(list.as_bytes().rsplit(|byte| *byte == b',').next()?).ok()?.trim();

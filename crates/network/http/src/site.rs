@@ -1,4 +1,4 @@
-//! The one rule for logins over HTTP: a visitor needs the credentials that a Kafka client needs (ADR 0065).
+//! The rule for authentication over HTTP: a client needs the same credentials as a Kafka client (ADR 0065).
 
 use ottla_config::{BrokerConfig, ClientAuth, Listener, SaslMechanism, SecurityProtocol, TlsConfig};
 use ottla_metadata::Image;
@@ -6,28 +6,29 @@ use ottla_metadata::Image;
 /// The settings of an HTTP listener that serves users.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
-    /// The words in its keys `ottla.NAME.*`. The last one is that of `listener.name.WORD.*`.
+    /// The `NAME` in the site's settings `ottla.NAME.*`. Its last dot-separated word is the `WORD` in
+    /// `listener.name.WORD.*`.
     pub name: &'static str,
-    /// Further names under which visitors reach it.
+    /// Additional host names under which clients reach the site.
     pub host_names: Vec<String>,
     /// True if it uses TLS.
     pub has_tls: bool,
-    /// The Kafka listener whose logins it accepts. `None` stands for all listeners for clients.
+    /// The Kafka listener whose credentials the site accepts, or `None` for all client listeners.
     pub login_listener: Option<String>,
 }
 
-/// A way in which a visitor can become a user.
+/// An authentication method that a site accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entrance {
-    /// Each visitor is `User:ANONYMOUS`.
+    /// No authentication: every client is `User:ANONYMOUS`.
     Open,
-    /// The visitor's certificate names the user.
+    /// The client's certificate identifies the user.
     Certificate,
-    /// The visitor has a password or an OAuth token.
+    /// The client presents a password or an OAuth token.
     Password {
         /// The Kafka listener that checks it.
         listener: String,
-        /// True if the visitor needs a certificate, too.
+        /// True if the client also needs a certificate.
         needs_certificate: bool,
     },
 }
@@ -35,8 +36,8 @@ pub enum Entrance {
 impl Site {
     /// Returns the protocol whose rules select the site's TLS settings.
     pub fn tls_protocol(&self, config: &BrokerConfig) -> SecurityProtocol {
-        // If users have no certificates, the general `ssl.client.auth` is meant for nodes. The site then
-        // ignores that key, as a listener with SASL does (KIP-684).
+        // If users do not authenticate with certificates, the general `ssl.client.auth` is meant for nodes.
+        // The site then ignores that setting, as a SASL listener does (KIP-684).
         let has_certificates = self.listeners(config).iter().any(|it| it.protocol == SecurityProtocol::Ssl);
         if has_certificates { SecurityProtocol::Ssl } else { SecurityProtocol::SaslSsl }
     }
@@ -46,7 +47,7 @@ impl Site {
         config.listeners.listeners.iter().filter(|it| it.endpoint.name.eq_ignore_ascii_case(name)).collect()
     }
 
-    /// Returns the ways to log in. The error tells why there is none, with the remedy.
+    /// Returns the accepted authentication methods. If there are none, the error says why and how to fix it.
     pub(crate) fn entrances(&self, config: &BrokerConfig, image: &Image) -> Result<Vec<Entrance>, String> {
         if self.login_listener.is_none() && !is_protected(config, image) {
             return Ok(vec![Entrance::Open]);
@@ -65,31 +66,34 @@ impl Site {
         Err(reasons.join(" "))
     }
 
-    /// Advises other listeners with passwords. Any other kind could let in more visitors than the operator
-    /// expects: everybody, or all holders of certificates for nodes.
+    /// Suggests other listeners for `login.listener`, but only ones with passwords. Any other kind could
+    /// admit more clients than the operator expects: everybody, or every holder of a node certificate.
     fn alternative(&self, config: &BrokerConfig) -> String {
         let of_broker = config.listeners.listeners.iter().filter(|it| !it.is_controller);
         let usable =
             of_broker.filter(|it| matches!(self.entrance(config, it), Ok(Entrance::Password { .. })));
         let names: Vec<_> = usable.map(|it| it.endpoint.name.as_str()).collect();
         if names.is_empty() {
-            return "For logins with passwords, add a listener with SASL.".into();
+            return "For password authentication, add a listener with SASL.".into();
         }
         let key = format!("ottla.{}.login.listener", self.name);
         format!(
-            "To accept all passwords of another listener, also those of nodes, set {key} to {}.",
+            "To accept all passwords of another listener, including those of nodes, set {key} to {}.",
             names.join(" or ")
         )
     }
 
-    /// Returns the way in which the users of a listener log in, or the reason why they cannot.
+    /// Returns how the users of a listener authenticate to the site, or the reason why they cannot.
     fn entrance(&self, config: &BrokerConfig, listener: &Listener) -> Result<Entrance, String> {
         let name = &listener.endpoint.name;
         if !has_logins(config, name, listener.protocol) {
-            // A firewall may protect such a listener. So only the operator can open the site in the same way.
+            // Such a listener may be protected by a firewall, so the site is open only if the operator names
+            // the listener explicitly.
             return match self.login_listener {
                 Some(_) => Ok(Entrance::Open),
-                None => Err(format!("The cluster has ACLs or logins, but clients of {name} do not log in.")),
+                None => Err(format!(
+                    "The cluster uses ACLs or authentication, but clients of {name} do not authenticate."
+                )),
             };
         }
         if !listener.protocol.sasl() {
@@ -97,7 +101,7 @@ impl Site {
         }
         let mut mechanisms = config.sasl.listeners.get(name).into_iter().flat_map(|it| &it.mechanisms);
         if mechanisms.all(|it| it.mechanism == SaslMechanism::Gssapi) {
-            return Err(format!("The listener {name} has none of PLAIN, SCRAM and OAUTHBEARER. Add one."));
+            return Err(format!("Listener {name} does not offer PLAIN, SCRAM or OAUTHBEARER. Add one."));
         }
         let needs_certificate = listener.protocol == SecurityProtocol::SaslSsl
             && config.layers.tls_config(name, listener.protocol).client_auth == ClientAuth::Required;
@@ -107,7 +111,8 @@ impl Site {
         Ok(Entrance::Password { listener: name.clone(), needs_certificate })
     }
 
-    /// Checks that the site accepts the same certificates as a listener, under the same names.
+    /// Checks that the site accepts the same certificates as a listener, and maps them to the same
+    /// principals.
     fn check_trust(&self, config: &BrokerConfig, listener: &Listener) -> Result<(), String> {
         let name = &listener.endpoint.name;
         let site = self.name;
@@ -120,7 +125,7 @@ impl Site {
         let TlsConfig { key_store, key, key_password, .. } = other.clone();
         if other != (TlsConfig { key_store, key, key_password, ..own }) {
             return Err(format!(
-                "Clients of {name} use certificates, but the {site} has other TLS settings. Make the keys \
+                "Clients of {name} use certificates, but the {site} has other TLS settings. Make \
                  listener.name.{site}.ssl.* the same as that listener's. Only the key store may differ."
             ));
         }
@@ -128,10 +133,10 @@ impl Site {
     }
 }
 
-/// True if the cluster has ACLs, or a listener with logins.
+/// True if the cluster uses ACLs, or has a listener that authenticates clients.
 fn is_protected(config: &BrokerConfig, image: &Image) -> bool {
     use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
-    // A controller does not know whether the brokers ask for certificates.
+    // A controller does not know whether the brokers require client certificates.
     let may_have_logins =
         |name: &str, protocol| (protocol == Ssl && !config.is_broker) || has_logins(config, name, protocol);
     let mut others = image.brokers.values().flat_map(|broker| &broker.listeners);

@@ -1,8 +1,8 @@
 //! Limits the rate of new connections (KIP-612): in total, per listener and per client address.
 //!
-//! Above the first two limits, the listener waits before it serves the connection. Above the limit of its
-//! address, a connection is closed after the wait, so that a client that reconnects at once cannot do so more
-//! often.
+//! If the total or the listener's rate is exceeded, the listener waits before it serves the connection. If
+//! the rate of the client's address is exceeded, the connection is closed, but only after the throttle time,
+//! which slows down a client that reconnects immediately.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
@@ -10,8 +10,8 @@ use ottla_security_core::quotas::{Usage, Window};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-/// Maximum number of addresses whose rates are measured. Beyond it, addresses without recent connections
-/// are forgotten. If that frees nothing, all are forgotten.
+/// Maximum number of addresses whose rates are tracked. At the limit, addresses without recent connections
+/// are dropped, or all addresses if that frees nothing.
 const MAX_ADDRESSES: usize = 10_000;
 
 /// Limits of new connections per second.
@@ -22,9 +22,9 @@ pub struct AcceptRates {
     pub total: Option<f64>,
     /// `max.connection.creation.rate` with a listener's prefix.
     pub per_listener: HashMap<Arc<str>, f64>,
-    /// `connection_creation_rate` of addresses without their own.
+    /// The default `connection_creation_rate`, for addresses without an override.
     pub per_ip: Option<f64>,
-    /// `connection_creation_rate` of single addresses.
+    /// `connection_creation_rate` of individual addresses.
     pub per_ip_overrides: HashMap<IpAddr, f64>,
     /// The time over which the rates are averaged.
     pub window: Window,
@@ -46,7 +46,7 @@ struct Measured {
 }
 
 impl Arrivals {
-    /// Replaces the limits. They also apply to connections of the last seconds.
+    /// Replaces the limits. Connections already counted in the current window count against the new limits.
     pub(crate) fn limit(&self, now: Millis, limits: AcceptRates, exempt: Option<Arc<str>>) {
         let mut measured = self.measured.lock();
         let Measured { total, by_listener, by_ip, .. } = &mut *measured;
@@ -76,8 +76,8 @@ impl Arrivals {
         measured.limits.bounded(ms)
     }
 
-    /// Counts a connection from an address. If there are too many, returns the time after which this one must
-    /// be closed.
+    /// Counts a connection from an address. If the address exceeds its rate, returns the delay after which
+    /// the connection must be closed.
     pub(crate) fn refusal(&self, now: Millis, listener: &Arc<str>, ip: IpAddr) -> Option<Duration> {
         let mut measured = self.measured.lock();
         let limit = measured.limits.of_ip(ip)?;
@@ -102,7 +102,7 @@ impl Arrivals {
 }
 
 impl Measured {
-    /// Returns the measured rates to which a connection on this listener counts.
+    /// Returns the rates that a connection on this listener counts toward.
     fn of_listener(&self, listener: &Arc<str>) -> impl Iterator<Item = &Usage> {
         let total = if self.exempt.as_ref() == Some(listener) { None } else { self.total.as_ref() };
         total.into_iter().chain(self.by_listener.get(listener))

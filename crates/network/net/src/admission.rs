@@ -17,7 +17,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::accept_rate::{AcceptRates, Arrivals};
 
-/// Other listeners leave one in this many of the process's connections to the exempt listener.
+/// One sixteenth of the process's connections is reserved for the exempt listener.
 const EXEMPT_SHARE: usize = 16;
 
 /// Connection limits: `max.connections`, also with a listener's prefix, `max.connections.per.ip` and its
@@ -30,8 +30,8 @@ pub struct ConnectionLimits {
     /// `max.connections`: further clients wait in the listen queue.
     pub total: Option<usize>,
     /// Name of the listener to which `total` does not apply: the inter-broker listener, if clients use other
-    /// listeners. It also has a share of `process_max` to itself. So clients cannot use up the connections
-    /// that followers need.
+    /// listeners. A share of `process_max` is also reserved for it, so that clients cannot use up the
+    /// connections that followers need.
     pub exempt: Option<Arc<str>>,
     /// Maximum number of connections per listener. Further clients wait in its listen queue.
     pub per_listener: HashMap<Arc<str>, usize>,
@@ -61,7 +61,7 @@ pub struct Admission {
 pub struct ConnectionCount {
     /// Open connections.
     pub open: usize,
-    /// Connections that were accepted since the start.
+    /// Connections accepted since startup.
     pub accepted: u64,
     /// Authentications of these connections.
     pub logins: Arc<LoginCounts>,
@@ -76,16 +76,16 @@ struct Counts {
     by_ip: HashMap<IpAddr, usize>,
 }
 
-/// A reserved place for one connection. Dropping it frees the place.
+/// A slot reserved for one connection before it is accepted. Dropping it frees the slot.
 pub(crate) struct Room {
     admission: Arc<Admission>,
     listener: Arc<str>,
-    /// True if the place counts in the total. On the exempt listener, a place counts only after a client has
-    /// connected. Otherwise this listener's reservation would take a place from other listeners.
+    /// True if the slot counts toward the total. On the exempt listener, it counts only once a client has
+    /// connected, because the idle reservation would otherwise take a slot from the other listeners.
     in_total: bool,
 }
 
-/// An accepted connection. Dropping it frees its place.
+/// An accepted connection. Dropping it frees its slot.
 pub(crate) struct Admitted {
     room: Room,
     ip: IpAddr,
@@ -121,7 +121,7 @@ impl Admission {
         self.room_freed.notify_waiters();
     }
 
-    /// Returns the time for the rates of new connections.
+    /// Returns the current time on the clock that measures connection rates.
     pub(crate) fn now(&self) -> Millis {
         self.since.elapsed().into()
     }
@@ -132,7 +132,7 @@ impl Admission {
         counts.connections.iter().map(|(listener, count)| (Arc::clone(listener), count.clone())).collect()
     }
 
-    /// Returns the number of connections of all listeners, with the reserved places.
+    /// Returns the number of connections of all listeners, including reserved slots.
     pub(crate) fn total(&self) -> usize {
         self.counts.lock().total
     }
@@ -177,8 +177,8 @@ impl Admission {
     fn report_full(&self, listener: &str, total: usize) {
         if self.full_warnings.warns(self.now()) {
             tracing::warn!(
-                "New clients of listener {listener} wait, because this node has room for only {total} \
-                 connections. Raise its limit of open files, or give it more memory (ottla.memory.bytes)"
+                "New clients of listener {listener} must wait, because this node has reached its capacity of \
+                 {total} connections. Raise its open file limit, or give it more memory (ottla.memory.bytes)"
             );
         }
     }
@@ -270,7 +270,7 @@ mod tests {
         let b: Vec<_> = (0..4).filter_map(|_| open_on(&admission, "B", 1)).collect();
         assert_eq!(b.len(), 3);
         drop((a, b));
-        // A reservation that waits for a broker takes no place from the clients.
+        // The exempt listener's idle reservation takes no slot from clients.
         let _waiting = admission.room(&"B".into()).now_or_never().expect("there is room");
         let more: Vec<_> = (0..3).filter_map(|_| open_on(&admission, "C", 1)).collect();
         assert_eq!(more.len(), 3 - c.len());

@@ -1,4 +1,5 @@
-//! Hides the type of a [`FrameService`], so that this crate compiles the code of connections once.
+//! Erases the type of a [`FrameService`], so that the connection code is not generic and is compiled only
+//! once.
 
 use std::{sync::Arc, time::Duration};
 

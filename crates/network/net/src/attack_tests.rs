@@ -1,4 +1,5 @@
-//! Clients that send slowly or do not read: limits on their memory, while other clients are served.
+//! Tests that clients which send slowly or do not read get limited memory, and that other clients are still
+//! served.
 
 use futures::FutureExt as _;
 use tokio::time::{sleep, timeout};
@@ -44,11 +45,11 @@ async fn closes_slow_senders_when_memory_is_low() {
         }));
     }
     sleep(Duration::from_millis(300)).await;
-    // Small requests need no share of the memory, so they pass at once.
+    // Small requests can be read outside the budget, so they are served immediately.
     for len in [10, 1000, 16_000] {
         without_time(answered(&world, len)).await;
     }
-    // Large requests pass after the slow senders are closed.
+    // Large requests are served after the slow senders are closed.
     answered(&world, 1 << 20).await;
     let some_are_closed = async {
         while !slow_senders.iter().any(JoinHandle::is_finished) {
@@ -63,7 +64,8 @@ async fn closes_slow_senders_when_memory_is_low() {
 async fn serves_a_client_that_waits_behind_many_stalled_ones() {
     let limits = Limits { queued_max_bytes: 4 << 20, ..Limits::default() };
     let world = world(limits, ConnectionLimits::default()).await;
-    // About ten of these frames get memory at a time. In order of arrival, the line would take two minutes.
+    // About ten of these frames get memory at a time. In FIFO order, the queue would take two minutes to
+    // drain.
     let mut stalled = Vec::new();
     for _ in 0..350 {
         stalled.push(begin(&world, 350_000, 20_000).await);
@@ -192,7 +194,7 @@ async fn closes_disconnected_clients_while_requests_wait() {
         sleep(Duration::from_millis(5)).await;
     }
     drop(client);
-    // The limit is one connection. So this client is served only after the first connection has ended.
+    // The limit is one connection, so this client is served only after the first connection has ended.
     answered(&world, 1).await;
 }
 
@@ -230,7 +232,7 @@ async fn closes_clients_that_take_too_long_to_log_in() {
     let mut fast = TcpStream::connect(world.addr).await.expect("connected");
     send(&mut fast, b"1").await;
     assert_eq!(receive(&mut fast).await, b"1");
-    // One client is silent. The other sends one byte after the other, so it is never idle.
+    // One client sends nothing. The other trickles single bytes, so it is never idle.
     let mut silent = TcpStream::connect(world.addr).await.expect("connected");
     assert_eq!(timeout(HANGS, closed(&mut silent)).await, Ok(true));
     let mut slow = TcpStream::connect(world.addr).await.expect("connected");

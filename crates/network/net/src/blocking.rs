@@ -1,6 +1,8 @@
-//! Work that may block a runtime thread: long computations, disks, and locks that are held during a write.
+//! Helpers for work that may block a runtime thread: long computations, disk I/O, and locks that are held
+//! during a write.
 //!
-//! A disk can hang for minutes. Other tasks must not wait with the one that uses it (docs/adr/0052).
+//! A disk can hang for minutes, and the other tasks of a Tokio worker must not be stuck behind the task that
+//! is using it (docs/adr/0052).
 
 use std::time::Duration;
 
@@ -14,16 +16,16 @@ use tokio::{
 /// Longest time that a worker waits for a lock before it hands its tasks to another thread.
 const SHORT_WAIT: Duration = Duration::from_millis(2);
 
-/// Time between two questions whether the wait for a lock must end.
+/// How often [`lock_unless`] checks whether to stop waiting.
 const LONG_WAIT: Duration = Duration::from_millis(50);
 
 /// Time after which a task lets the other tasks of its worker run.
 const TIME_SLICE: Duration = Duration::from_millis(4);
 
-/// Maximum number of threads beside the workers. Each connection that waits for a hung disk needs one.
+/// Maximum number of blocking threads. Each connection that waits for a hung disk occupies one.
 const MAX_THREADS: usize = 8192;
 
-/// Builds the runtime of the process, with at least two workers, and at most `max_threads` other threads.
+/// Builds the process's runtime, with at least two workers and at most `max_threads` blocking threads.
 ///
 /// # Errors
 /// The system refuses threads or file descriptors.
@@ -54,13 +56,13 @@ pub fn lock_unless<T>(mutex: &Mutex<T>, gives_up: impl Fn() -> bool) -> Option<M
     mutex.try_lock_for(SHORT_WAIT).or_else(|| block_in_place(wait))
 }
 
-/// Same as [`block_in_place`] if the work `is_long`. Otherwise the worker does it.
+/// Runs `work` in [`block_in_place`] if `is_long` is true, and directly on the worker otherwise.
 pub fn block_in_place_if<R>(is_long: bool, work: impl FnOnce() -> R) -> R {
     if is_long { block_in_place(work) } else { work() }
 }
 
-/// Limits the threads that do one kind of computation beside the workers. Without a limit, each connection
-/// could take a share of the processors from the workers, and its own memory.
+/// Limits how many threads run one kind of computation concurrently outside the workers. Without a limit,
+/// every connection could start one, each taking CPU time from the workers and using its own memory.
 #[derive(Default)]
 pub struct Computations {
     running: Mutex<usize>,
@@ -74,7 +76,7 @@ impl Computations {
         Self { running: Mutex::new(0), ended: Condvar::new() }
     }
 
-    /// Runs `work` in [`block_in_place`], when it is its turn. It must wait for no disk and no lock.
+    /// Runs `work` in [`block_in_place`] once the limit permits. `work` must not wait for a disk or a lock.
     pub fn run<R>(&self, work: impl FnOnce() -> R) -> R {
         struct Running<'a>(&'a Computations);
         impl Drop for Running<'_> {
@@ -95,7 +97,7 @@ impl Computations {
     }
 }
 
-/// Limits the time for which a loop of short steps keeps a worker.
+/// Limits how long a loop of short steps occupies a worker.
 pub struct TimeSlice {
     ends: Instant,
 }
@@ -107,10 +109,10 @@ impl TimeSlice {
         Self { ends: Instant::now() + TIME_SLICE }
     }
 
-    /// Calls `step` for each item. After the end of the slice, the remaining ones run in [`block_in_place`].
+    /// Calls `step` for each item. Once the slice is over, the remaining items run in [`block_in_place`].
     ///
-    /// One call covers them all. After a short call, this thread would take its tasks back before they have
-    /// run.
+    /// They all run in a single call, because after a short call this thread would take its tasks back before
+    /// another thread has run them.
     pub fn for_each<T>(&self, items: impl IntoIterator<Item = T>, mut step: impl FnMut(T)) {
         let mut items = items.into_iter();
         while let Some(item) = items.next() {
@@ -125,7 +127,7 @@ impl TimeSlice {
         Instant::now() >= self.ends
     }
 
-    /// Adds time in which the task has not used its worker.
+    /// Extends the slice by time that the task spent waiting rather than running.
     pub(crate) fn extend(&mut self, waited: Duration) {
         self.ends += waited;
     }

@@ -1,5 +1,7 @@
-//! Serves one connection: reads requests, passes them to the service, and sends the responses in order. An
-//! idle connection is one small future without buffers.
+//! Serves one connection: reads requests, passes them to the service, and sends the responses in order.
+//!
+//! An idle connection is only a small future without buffers. When bytes arrive, it allocates an
+//! [`ActiveConnection`], which lives until no request is in flight or partly read.
 
 use std::{
     collections::VecDeque,
@@ -62,8 +64,8 @@ pub(crate) async fn serve(
                 Err(_) if login.is_some() => return End::Unauthenticated,
                 Err(_) if session.stays_open() => continue,
                 Err(_) if is_unused => {
-                    // A controller takes the orderly close of its silent connection for the end of this
-                    // process (ADR 0047).
+                    // Reset instead of closing, because a controller interprets the orderly close of a
+                    // connection on which it has sent nothing as the exit of this process (ADR 0047).
                     transport.reset();
                     return End::Idle;
                 }
@@ -83,7 +85,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Waits as long as the client must wait because of its quota, at most until the idle limit. Holds no buffer
+/// Waits while the client is throttled by a quota, but no longer than the idle limit. Holds no buffer
 /// meanwhile.
 async fn pause(
     shared: &ServerState,
@@ -115,24 +117,24 @@ struct ActiveConnection<'a> {
     reader: FrameReader,
     arrived: VecDeque<Arrived>,
     answers: Answers,
-    /// True if the next request must wait until the last of `answers` is sent. Has no meaning while there are
-    /// no responses.
+    /// True if the next request must wait until the last of `answers` is sent. Meaningless while `answers` is
+    /// empty.
     held: bool,
-    /// The finished ones of `answers`. Created with the first unfinished response.
+    /// Counts the responses in `answers` that are finished. Created with the first unfinished response.
     queued: Option<Arc<Queued>>,
-    /// Time since which the first of `answers` is awaited.
+    /// When the connection began to wait for the first of `answers`.
     awaited: Instant,
-    /// Time that this connection may still use its thread.
+    /// How long this connection may keep running before it yields.
     slice: TimeSlice,
     /// Time of the last progress in either direction.
     active: Instant,
-    /// End of the connection, unless the client authenticates before.
+    /// Deadline for the client to authenticate.
     login_ends: Instant,
     /// True if no more requests are read, because the service refused one or the process is shutting down.
     closing: bool,
     /// Time until which no more requests are served, because the client has exceeded a quota.
     paused: Option<Instant>,
-    /// Gets the time of writes, if the last request or an unsent response counts against quotas.
+    /// Records the time spent in writes, if the last request or an unsent response counts against quotas.
     meter: Option<Arc<dyn SendMeter>>,
 }
 
@@ -180,7 +182,7 @@ impl<'a> ActiveConnection<'a> {
         }
     }
 
-    /// Returns the time at which the connection ends. `None` once the client has authenticated.
+    /// Returns the authentication deadline, or `None` once the client has authenticated.
     fn time_limit(&self, session: &dyn AnySession) -> Option<Instant> {
         (!session.is_authenticated()).then_some(self.login_ends)
     }
@@ -195,7 +197,7 @@ impl<'a> ActiveConnection<'a> {
         let Self { shared, transport, .. } = *self;
         loop {
             let may_borrow = self.answers.is_empty();
-            // Continue to send responses. They free memory that the next request may wait for.
+            // Keep sending responses, because they free memory that this read may be waiting for.
             let answer = tokio::select! {
                 biased;
                 done = self.reader.read(transport, &shared.memory, max, may_borrow, &mut self.arrived) => {
@@ -213,7 +215,8 @@ impl<'a> ActiveConnection<'a> {
         }
     }
 
-    /// True if the requests that are not served yet hold more of the budget than any connection may borrow.
+    /// True if the requests not yet served hold more of the budget than [`SMALL_READ`], which any connection
+    /// may read outside of it.
     fn holds_requests(&self) -> bool {
         let arrived: usize = self.arrived.iter().map(|arrived| arrived.permit.num_permits()).sum();
         arrived + self.reader.reserved() > SMALL_READ
@@ -230,8 +233,8 @@ impl<'a> ActiveConnection<'a> {
         self.send(outbox).await
     }
 
-    /// True if one more request may be served. If no response is pending, always true, except for a client
-    /// above its quota.
+    /// True if one more request may be served. With no response pending, this is always true unless the
+    /// client is throttled.
     fn has_room(&mut self, session: &dyn AnySession) -> bool {
         // Requests that arrived before a shutdown are served without a pause.
         self.paused = if self.closing { None } else { session.pause() }.map(|left| Instant::now() + left);
@@ -244,12 +247,12 @@ impl<'a> ActiveConnection<'a> {
         self.answers.len() < self.shared.limits.in_flight_max.max(1) && ready < READY_MAX && !adds_to_shortage
     }
 
-    /// True if finished responses wait for earlier ones, and count against this budget.
+    /// True if any finished response that is queued behind an earlier one counts against this budget.
     fn holds(&self, kind: ResponseKind) -> bool {
         self.queued.as_ref().is_some_and(|queued| queued.counted[kind as usize].load(Ordering::Relaxed) > 0)
     }
 
-    /// Serves the requests that have arrived, as long as there is room for their responses.
+    /// Serves the requests that have arrived, as long as [`has_room`](Self::has_room) permits.
     async fn dispatch(&mut self, session: &mut dyn AnySession) -> Result<(), End> {
         let mut outbox = Outbox::default();
         while self.has_room(session) {
@@ -271,7 +274,8 @@ impl<'a> ActiveConnection<'a> {
             }
             let outcome = self.shared.call(session, frame, work);
             drop(turn);
-            // Otherwise a client could avoid the charge for a response, with a request that has no quotas.
+            // Keep the meter while responses are unsent. Otherwise a client could avoid being charged for a
+            // response by following it with a request that is exempt from quotas.
             let meter = session.send_meter();
             if meter.is_some() || (outbox.is_empty() && self.answers.is_empty()) {
                 self.meter = meter;
@@ -294,9 +298,9 @@ impl<'a> ActiveConnection<'a> {
         Ok(())
     }
 
-    /// Waits until a call may begin, and sends earlier responses meanwhile. A long request is dropped if it
-    /// is the last one of a client that has left. Others still run, because a client with `acks=0` may have
-    /// left on purpose.
+    /// Waits for a permit to run a request, and sends earlier responses meanwhile. A long request is dropped
+    /// if it is the last one of a client that has disconnected. Other requests still run, because a client
+    /// with `acks=0` may have disconnected on purpose.
     async fn turn(&mut self, work: Work) -> Result<Turn, End> {
         let transport = self.transport;
         let is_last = self.arrived.is_empty() && self.reader.is_empty();
@@ -309,7 +313,8 @@ impl<'a> ActiveConnection<'a> {
             }
         };
         loop {
-            // A write gives up the place in the line. Otherwise a slow reader could keep a turn unused.
+            // Leave the queue for the permit while writing. Otherwise a slow reader could hold a permit
+            // without using it.
             let answer = tokio::select! {
                 biased;
                 turn = self.shared.turn(work) => return Ok(turn),
@@ -382,7 +387,7 @@ impl<'a> ActiveConnection<'a> {
         let idle = self.shared.limits.idle;
         let has_room = self.has_room(session);
         let may_read = !self.closing && self.arrived.is_empty() && has_room;
-        // One timer serves both limits for an unfinished frame: the speed limit and the idle limit.
+        // One timer serves both limits on an incomplete frame: the minimum speed and the idle timeout.
         let unfinished = may_read && !self.reader.is_empty();
         // A later response may finish at any time, and must then wait for the first one.
         let several = self.answers.len() > 1;
@@ -398,7 +403,7 @@ impl<'a> ActiveConnection<'a> {
                 self.paused.map_or(check, |end| end.min(check))
             }
         };
-        // Shortly before the idle limit, any byte counts.
+        // Shortly before the idle timeout, wake up for any byte.
         let missing = match expiry <= since + SLOW_AFTER {
             true => 1,
             false => self.reader.missing(self.shared.limits.receive_buffer),
@@ -442,14 +447,15 @@ impl<'a> ActiveConnection<'a> {
             return Err(self.shared.responses.close());
         }
         let is_paused = self.paused.is_some_and(|end| end > now);
-        // The next requests of this client may have arrived with the last one, and would hold their memory
-        // for the whole pause.
+        // Close a throttled client if others need its memory: its next requests may already have been read,
+        // and would hold that memory for the whole pause.
         if is_paused && self.answers.is_empty() && self.holds_requests() && self.shared.memory.has_waiters() {
             return Err(End::Stalled);
         }
         if unfinished {
             self.reader.waited(now - since);
-            // Check the speed even if bytes have just come. A single byte now and then is no progress.
+            // Check the speed even if bytes have just arrived, because an occasional single byte is not
+            // progress.
             if self.shared.memory.has_waiters() && self.reader.is_stalled(self.transport.unread()) {
                 self.shared.memory.note_stalled();
                 return Err(End::Stalled);
@@ -464,7 +470,7 @@ impl<'a> ActiveConnection<'a> {
     }
 }
 
-/// Ends the step if the client has not authenticated at `limit`.
+/// Runs `step`, and fails if the authentication deadline `limit` passes first.
 async fn within<T>(limit: Option<Instant>, step: impl Future<Output = Result<T, End>>) -> Result<T, End> {
     match limit {
         None => step.await,

@@ -24,7 +24,7 @@ pub(crate) enum End {
     Silent,
     /// The client did not authenticate in time.
     Unauthenticated,
-    /// The client could not agree with this node about TLS.
+    /// The TLS handshake failed.
     Handshake(String),
     /// The process is shutting down.
     Drained,
@@ -48,7 +48,7 @@ impl From<io::Error> for End {
 }
 
 impl End {
-    /// Logs the reason. Invalid frames and missing memory are warnings. All other reasons are normal.
+    /// Logs the reason. Only invalid frames and stalled requests are logged as warnings.
     pub(crate) fn log(&self, peer: SocketAddr, memory: &Memory) {
         match self {
             Self::Peer => debug!("Connection with {peer} closed by the peer"),
@@ -66,8 +66,9 @@ impl End {
                 debug!("Connection with {peer} closed: its request has stalled, and others wait for memory");
             }
             Self::Unread => info!(
-                "Closing connection with {peer}: memory for responses is low, and the client does not take its \
-                 responses. If the client is healthy, give the node more memory (ottla.memory.bytes)"
+                "Closing connection with {peer}: memory for responses is low, and the client is not \
+                 reading its responses. If the client is healthy, give the node more memory \
+                 (ottla.memory.bytes)"
             ),
             Self::Silent => debug!("Connection with {peer} closed: no TLS handshake in time"),
             Self::Unauthenticated => {
@@ -83,8 +84,8 @@ impl End {
     }
 }
 
-/// Returns the remedy for a request that announces `size` bytes, which is too much. The first four bytes of
-/// another protocol read as such a size, and no setting helps then.
+/// Returns advice for a request whose length prefix `size` is too large. The first four bytes of another
+/// protocol, such as TLS or HTTP, also look like a huge size, and raising the limit would not help then.
 fn remedy_for_size(size: i64) -> &'static str {
     let [.., a, b, c, d] = size.to_be_bytes();
     match &[a, b, c, d] {
@@ -98,7 +99,7 @@ fn remedy_for_size(size: i64) -> &'static str {
         }
         _ => {
             "For larger requests, raise socket.request.max.bytes and queued.max.request.bytes. In a small \
-             container, both follow the memory"
+             container, both are derived from the available memory"
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Responses in pieces, which are sent without joining them in memory.
+//! Responses that consist of several pieces, which are sent without being concatenated in memory.
 
 use std::{fs::File, sync::Arc};
 

@@ -1,8 +1,8 @@
-//! Reads frames from a connection. Uses memory only for bytes that have arrived.
+//! Reads frames from a connection, using memory only for bytes that have actually arrived.
 //!
-//! Each read borrows a large buffer from the pool and returns it before the next wait. Small frames are
-//! copied out of this buffer. A longer frame gets its own buffer, which grows with the bytes that arrive. So
-//! a client that announces 100 MB must also send them to use that memory.
+//! The length prefix is untrusted, so a client that announces 100 MB must also send them to use that much
+//! memory. Each read borrows a large buffer from the pool and returns it before the next wait. Small frames
+//! are copied out of this buffer, while a longer frame gets its own buffer, which grows as bytes arrive.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -15,19 +15,20 @@ use crate::{
     transport::Transport,
 };
 
-/// Longest single wait for the rest of a frame. If a wait takes longer, this node has not run itself, and
-/// the excess does not count against the sender.
+/// Maximum duration of a single wait for the rest of a frame. If a wait takes longer, this process itself was
+/// not running, so the excess does not count against the sender.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(2);
-/// Total waiting time up to which a sender is fast. Its frames then need not wait behind slow uploads.
+/// A sender counts as fast until it has made this node wait this long in total. Frames of fast senders need
+/// not queue behind slow uploads.
 const FAST_MAX: Duration = Duration::from_millis(100);
-/// Minimum bytes that count as progress. A single byte now and then does not.
+/// Minimum bytes that count as progress, so that trickling single bytes does not.
 const PROGRESS_MIN: usize = 4 << 10;
 /// Waiting time without progress after which a sender is stalled.
 const QUIET_MAX: Duration = Duration::from_secs(4);
 /// Total waiting time after which a sender is stalled despite progress. This is the default request timeout
 /// of Kafka's clients.
 const WAITED_MAX: Duration = Duration::from_secs(30);
-/// Minimum bytes per read outside the budget. Of a large frame, the rest stays in the kernel.
+/// Minimum bytes per read outside the budget. The rest of a large frame stays in the kernel.
 const FIRST_READ: usize = 1 << 10;
 
 /// A complete frame, and its share of the memory budget until the frame is answered.
@@ -36,7 +37,7 @@ pub(crate) struct Arrived {
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-/// A frame that has arrived in part.
+/// A partly received frame.
 struct Partial {
     buf: PooledBuf,
     filled: usize,
@@ -56,13 +57,13 @@ pub(crate) struct FrameReader {
     progress: Progress,
 }
 
-/// Measures how long the current frame has waited for its sender. Waits for memory do not count.
+/// Measures how long this node has waited for the sender of the current frame. Waits for memory do not count.
 #[derive(Default)]
 struct Progress {
     waited: Duration,
     /// Part of `waited` since the last progress.
     quiet: Duration,
-    /// Bytes of the frame that were read at the last progress.
+    /// Bytes of the frame that had been read when progress was last made.
     read: usize,
 }
 
@@ -117,9 +118,9 @@ impl FrameReader {
         permit.map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    /// Returns the number of bytes that are worth waiting for before the next read. This is usually the rest
-    /// of the current frame. A quarter of a fixed receive buffer is the maximum, so that the client can go
-    /// on. After two seconds of waiting, any byte counts.
+    /// Returns the number of bytes that are worth waiting for before the next read, which is usually the rest
+    /// of the current frame. It is at most a quarter of a fixed receive buffer, so that the client can keep
+    /// sending. After two seconds of waiting, a single byte is enough.
     pub(crate) fn missing(&self, receive_buffer: Option<usize>) -> usize {
         if self.progress.waited >= SLOW_AFTER {
             return 1;
@@ -142,8 +143,8 @@ impl FrameReader {
         arrived < partial.len && self.progress.is_stalled(arrived)
     }
 
-    /// Reads the available bytes once, and appends the completed frames to `out`. If the connection
-    /// `may_borrow`, small frames do not wait for memory. A cancelled call loses nothing.
+    /// Reads the available bytes once, and appends the completed frames to `out`. If `may_borrow` is set,
+    /// small frames are read outside the budget instead of waiting for memory. This method is cancel safe.
     pub(crate) async fn read(
         &mut self,
         transport: &Transport,
@@ -171,8 +172,8 @@ impl FrameReader {
             self.begin_partial(len, transport, memory).await;
             return Ok(());
         }
-        // The permit is held only during this call. So a connection that waits for its turn holds almost no
-        // memory.
+        // The permit is held only during this call, so a connection that is waiting to be served holds almost
+        // no memory.
         let mut permit = memory.reserve_read(may_borrow).await;
         let borrowed = || announced.map_or(0, |len| len + 4).clamp(FIRST_READ, SMALL_READ);
         let most = permit.as_ref().map_or_else(borrowed, OwnedSemaphorePermit::num_permits);
@@ -202,7 +203,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// True if so much of a large frame has arrived that it gets a buffer and memory of its own.
+    /// True if enough of a large frame has arrived for it to get its own buffer and reservation.
     fn needs_buffer(&self, len: usize, transport: &Transport, memory: &Memory) -> bool {
         let has_come = || self.head.len() >= FIRST_READ && self.head.len() + transport.unread() >= SMALL_READ;
         self.head.len() >= SMALL_READ || (len > POOLED_MIN && memory.is_scarce() && has_come())
@@ -219,7 +220,8 @@ impl FrameReader {
         self.head = Vec::new();
     }
 
-    /// Keeps the long start of a frame until the rest arrives. `permit` covers the whole read.
+    /// Stores the beginning of a frame, at least [`SMALL_READ`] bytes, until the rest arrives. `permit`
+    /// covers the whole read.
     fn keep(
         &mut self,
         data: &[u8],

@@ -1,4 +1,5 @@
-//! Held connections: the next request is served only after the previous response was sent.
+//! Tests of requests that hold back their connection: the next request is served only after their response
+//! was sent.
 
 use tokio::time::{sleep, timeout};
 
@@ -110,7 +111,7 @@ async fn closes_a_held_connection_when_the_client_disconnects() {
     client.write_all(&together(&[b"h", b"q"])).await.expect("sent");
     calls(&world, 1).await;
     drop(client);
-    // The limit is one connection. So this client is served only after the first connection has ended.
+    // The limit is one connection, so this client is served only after the first connection has ended.
     let mut next = TcpStream::connect(world.addr).await.expect("connected");
     send(&mut next, b"next").await;
     assert_eq!(timeout(HANGS, receive(&mut next)).await.expect("the first connection has ended"), b"next");

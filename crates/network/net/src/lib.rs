@@ -1,12 +1,11 @@
-//! Listeners and connections: moves frames with a length prefix between sockets and a service, with
-//! back-pressure.
+//! Listeners and connections. Moves length-prefixed frames between sockets and a service, with backpressure.
 //!
-//! The listening side does not know which APIs exist. It checks a frame's length before it reserves memory,
-//! and passes each frame to a [`FrameService`]. Many requests of one connection can be in flight. Responses
-//! are sent in the order of the requests. A request can make the next one wait for its response ([`Next`]).
-//! An idle connection owns no buffer.
+//! The server side knows nothing about individual APIs. It checks a frame's length before it reserves memory,
+//! and passes each frame to a [`FrameService`]. A connection can have many requests in flight, and their
+//! responses are sent in request order. A request can make the next one wait for its response ([`Next`]). An
+//! idle connection owns no buffer.
 //!
-//! [`peer`] sends requests to other nodes. [`Tls`] has the current keys and certificates of a listener.
+//! [`peer`] sends requests to other nodes. [`Tls`] holds the current keys and certificates of a listener.
 
 mod accept_rate;
 mod admission;

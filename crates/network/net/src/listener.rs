@@ -32,8 +32,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of unanswered probes. After them, the connection is closed.
 const KEEPALIVE_PROBES: u32 = 6;
 
-/// Maximum number of refused connections that a listener keeps open for their throttle time. Further ones are
-/// closed at once. They do not count in the limits of connections, so that one address cannot use these up.
+/// Maximum number of refused connections that a listener keeps open for their throttle time; any more are
+/// closed immediately. They do not count toward the connection limits, so that a single address cannot
+/// exhaust those.
 const MAX_REFUSED: usize = 100;
 
 /// Address and protocol of a listener.
@@ -166,7 +167,8 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
     if let Some(size) = limits.receive_buffer {
         socket.set_recv_buffer_size(size)?;
     }
-    // Accepted sockets inherit these options, too. A machine that dies does not close its connections.
+    // Accepted sockets inherit these options too. Keepalive detects a machine that dies without closing its
+    // connections.
     socket.set_keepalive(true)?;
     sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
@@ -208,7 +210,7 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
                     drop(room);
                     reset_at_close(&stream);
                     let held = refused.clone().try_acquire_owned();
-                    // Without a free place, the connection is closed at once.
+                    // If too many refused connections are open already, this one is closed immediately.
                     if let Ok(place) = held {
                         spawn_job(async move {
                             sleep(delay).await;
@@ -220,7 +222,7 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
                 match admission.admit(ip, room) {
                     Some(admitted) => start(stream, peer, &bound, shared.clone(), admitted),
                     None => {
-                        debug!("Connection from {peer} closed: its address has max.connections.per.ip");
+                        debug!("Connection from {peer} closed: max.connections.per.ip is reached");
                         reset_at_close(&stream);
                     }
                 }
@@ -234,14 +236,14 @@ pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Ar
     }
 }
 
-/// Lets the connection that this task serves end with a reset, once it is closed. franz-go takes an orderly
-/// close before its first response for a wrong setting, and does not retry.
+/// Makes the connection that this task serves end with a TCP reset when it is closed. franz-go interprets an
+/// orderly close before its first response as a misconfiguration, and does not retry.
 pub fn reset_own_connection() {
     let _ = SOCKET.try_with(|socket| reset_at_close(socket));
 }
 
-/// Lets a refused connection end with a reset. A controller would take an orderly close for a sign that this
-/// process has ended (ADR 0047).
+/// Makes a refused connection end with a TCP reset, because a controller would interpret an orderly close as
+/// the exit of this process (ADR 0047).
 fn reset_at_close(stream: &TcpStream) {
     let _ = sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
@@ -302,7 +304,7 @@ async fn handshake(
     };
     let (transport, certificate) = match accepted {
         Err(_) => return Err(End::Silent),
-        // Health checks connect and leave without a word.
+        // Health checks connect and disconnect without sending anything.
         Ok(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => return Err(End::Peer),
         Ok(Err(e)) => return Err(End::Handshake(crate::tls::cause(&e))),
         Ok(Ok(accepted)) => accepted,

@@ -1,9 +1,15 @@
-//! The memory budget for requests that are being read or served, shared by all connections
-//! (docs/adr/0053).
+//! The memory budget for requests that are being read or served, shared by all connections (docs/adr/0053).
 //!
-//! No wait for it can deadlock. A frame that holds memory and needs more gets its whole length from a
-//! reserve. Requests that wait for others can hold all memory, so those others have their own ways in.
-//! A connection is never closed because it waits. Instead, stalled senders that hold memory are closed.
+//! A frame's reservation grows as its bytes arrive, so a single semaphore could deadlock: half-read frames
+//! could fill it while each waits for more. A frame that cannot grow within the main budget therefore takes
+//! its whole length from a reserve, and never waits again.
+//!
+//! Requests that wait for other requests could deadlock too, for example when Produce requests hold all the
+//! memory until followers have fetched. Fetch requests therefore have their own reserve, and small frames can
+//! be read outside the budget.
+//!
+//! A connection is never closed because it waits for memory. Instead, stalled senders that hold memory are
+//! closed.
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -17,24 +23,28 @@ use tracing::warn;
 
 use crate::pool::{BufferPool, POOLED_MIN};
 
-/// Ratio of a frame's waiting time to its delay in rejoining the line after a stalled sender was closed.
+/// After a stalled sender is closed, each waiting frame rejoins the queue after its waiting time divided by
+/// this.
 const REJOIN_RATIO: u32 = 16;
-/// Time after which the log names a client that waits for memory.
+/// A client that has waited this long for memory is logged.
 const LONG_WAIT: Duration = Duration::from_secs(5);
 /// Maximum bytes per read.
 const READ: usize = 128 << 10;
-/// Size in bytes of the longest small frame with its prefix. While the budget is used up, a connection
-/// without pending responses may read this much outside of it. So heartbeats always pass.
+/// Size in bytes of the largest small frame, including its prefix. While the budget is exhausted, a
+/// connection without pending responses may read this much outside of it, so that heartbeats always get
+/// through.
 pub(crate) const SMALL_READ: usize = POOLED_MIN + 4;
 /// Maximum size of a frame's buffer, as a multiple of the bytes that have arrived, including those in the
 /// kernel.
 const GROWTH: usize = 4;
-/// A frame gets its whole buffer at once while memory is low, if it is at most this multiple of the bytes
-/// that have arrived. Half-read frames would otherwise fill the budget, and only the reserve would work.
+/// While memory is low, a frame gets its whole buffer at once if it is at most this multiple of the bytes
+/// that have arrived. Otherwise half-read frames would fill the budget, and frames could complete only
+/// through the reserve.
 const SCARCE_GROWTH: usize = 64;
-/// Maximum size in bytes of a frame that is finished from a shared reserve. Larger ones take turns.
+/// Maximum size in bytes of a frame that is completed from a shared reserve. Larger frames proceed one at a
+/// time.
 const FINISHED_MAX: usize = 8 << 20;
-/// Maximum size in bytes of a medium frame. Larger ones wait in line with the largest batches.
+/// Maximum size in bytes of a medium frame. Larger frames share a queue with the largest batches.
 const MEDIUM_MAX: usize = 256 << 10;
 /// Minimum size in bytes of a frame's first buffer while much memory is free.
 const FIRST_BUFFER: usize = 256 << 10;
@@ -44,28 +54,30 @@ pub(crate) struct Memory {
     pub(crate) pool: Arc<BufferPool>,
     budget: Arc<Semaphore>,
     total: usize,
-    /// Reserve for half-read frames that `budget` cannot extend. A frame gets its whole length from here, and
-    /// never waits again. So half-read frames cannot wait for each other.
+    /// Reserve for half-read frames that cannot grow within `budget`. A frame takes its whole length from
+    /// here and never waits again, so half-read frames cannot deadlock.
     finishing: Reserve,
-    /// Replaces `finishing` for Fetch requests. Produce requests keep memory until followers have fetched.
+    /// Replaces `finishing` for Fetch requests, because Produce requests hold their memory until followers
+    /// have fetched.
     fetches: Reserve,
-    /// Replaces `finishing` for medium frames. Each reserve serves in order of arrival, so they would
-    /// otherwise wait until a whole burst of large requests has reached the disk.
+    /// Replaces `finishing` for medium frames. Each reserve is FIFO, so these frames would otherwise wait
+    /// until a whole burst of large requests has reached the disk.
     medium: Reserve,
     /// Replaces `finishing` for larger frames. As in Kafka, one such frame at a time may exceed the budget.
-    /// Fast senders may use it, too, because slow ones can keep `budget` and `finishing` for many seconds.
+    /// Fast senders may use it too, because slow ones can occupy `budget` and `finishing` for many seconds.
     oversized: Reserve,
-    /// Further budget for unfinished TLS handshakes. So they take nothing from requests.
+    /// A separate budget for unfinished TLS handshakes, so that they take no memory from requests.
     handshakes: Reserve,
-    /// Has one receiver for each connection that waits for memory. Changes when a stalled sender is closed.
+    /// Has one receiver for each connection that waits for memory, and notifies them when a stalled sender is
+    /// closed.
     waiters: watch::Sender<()>,
-    /// Admits warnings about ten clients, and then none for a minute.
+    /// Limits warnings to ten clients, and then suppresses them for a minute.
     warnings: WarningLimit<10, 60_000>,
     /// Start of the clock for `warnings`.
     since: Instant,
 }
 
-/// A number of bytes beside the main budget.
+/// A pool of memory outside the main budget.
 struct Reserve {
     free: Arc<Semaphore>,
     total: usize,
@@ -107,18 +119,18 @@ impl Memory {
         }
     }
 
-    /// Returns the bytes that requests have reserved, without an oversized one.
+    /// Returns the bytes that requests have reserved, not counting an oversized request.
     pub(crate) fn used(&self) -> usize {
         let of_reserves = self.finishing.used() + self.fetches.used() + self.medium.used();
         self.total - self.budget.available_permits() + of_reserves
     }
 
-    /// True if the log may name this client now, because of memory.
+    /// True if the rate limit permits a memory warning about this client now.
     pub(crate) fn warns_about(&self, client: SocketAddr) -> bool {
         self.warnings.admits(client, self.since.elapsed().into())
     }
 
-    /// Names a client in the log after [`LONG_WAIT`]. Never returns.
+    /// Logs a warning about a client after [`LONG_WAIT`]. Never completes.
     pub(crate) async fn report_wait(&self, client: impl FnOnce() -> Option<SocketAddr>) -> Infallible {
         sleep(LONG_WAIT).await;
         if let Some(client) = client().filter(|client| self.warns_about(*client)) {
@@ -135,7 +147,7 @@ impl Memory {
         self.handshakes.free.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
-    /// True if little memory is left for TLS handshakes. Slow ones must then end.
+    /// True if little memory is left for TLS handshakes, in which case slow ones must be aborted.
     pub(crate) fn is_scarce_for_handshakes(&self) -> bool {
         self.handshakes.used() > self.handshakes.total / 2
     }
@@ -147,8 +159,8 @@ impl Memory {
         self.budget.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 
-    /// Extends the reservation of a frame of `len` bytes to at least `size` bytes. `start` has the first
-    /// bytes of the frame. The sender `is_fast` if it has hardly kept this node waiting.
+    /// Extends the reservation of a frame of `len` bytes to at least `size` bytes. `start` contains the first
+    /// bytes of the frame. `is_fast` means that the sender has hardly kept this node waiting.
     pub(crate) async fn extend(
         &self,
         held: &mut OwnedSemaphorePermit,
@@ -172,7 +184,7 @@ impl Memory {
         } else if len <= self.finished_max() {
             (&self.finishing, len)
         } else {
-            // An oversized frame does not ask for all permits, because long polls keep a few of them.
+            // An oversized frame does not request all permits, because long polls may hold a few of them.
             (&self.oversized, self.oversized.total / 4 * 3)
         };
         let may_overtake = is_fast && std::ptr::eq(reserve, &self.finishing);
@@ -186,8 +198,8 @@ impl Memory {
                 permit = reserve.take(whole) => return *held = permit,
                 permit = self.oversized.take(whole), if may_overtake => return *held = permit,
             }
-            // The line may hold thousands of stalled senders, and finding one takes seconds. So all frames
-            // leave the line, and the newest ones return first.
+            // The queue may contain thousands of stalled senders, and detecting each one takes seconds. All
+            // frames therefore leave the queue, and the newest rejoin first.
             sleep(since.elapsed() / REJOIN_RATIO).await;
             stalls.mark_unchanged();
         }
@@ -197,17 +209,17 @@ impl Memory {
         FINISHED_MAX.min(self.finishing.total / 2)
     }
 
-    /// True if a connection waits for memory. Only then does it help to close one that makes no progress.
+    /// True if a connection is waiting for memory. Only then is it useful to close a stalled connection.
     pub(crate) fn has_waiters(&self) -> bool {
         self.waiters.receiver_count() > 0
     }
 
-    /// Reverses the line of waiting frames. Call it before a stalled sender's memory is released.
+    /// Reverses the queue of waiting frames. Call this before a stalled sender's memory is released.
     pub(crate) fn note_stalled(&self) {
         self.waiters.send_replace(());
     }
 
-    /// Returns a reservation of no bytes.
+    /// Returns an empty reservation.
     pub(crate) fn nothing(&self) -> OwnedSemaphorePermit {
         self.try_reserve(0).expect("zero bytes are always free")
     }
@@ -221,7 +233,7 @@ impl Memory {
         u32::try_from(bytes.min(self.total)).expect("the total fits")
     }
 
-    /// Reserves [`READ`] bytes for one read. If they are not free and the connection `may_borrow`, returns
+    /// Reserves [`READ`] bytes for one read. If they are not available and `may_borrow` is set, returns
     /// `None` instead of waiting.
     pub(crate) async fn reserve_read(&self, may_borrow: bool) -> Option<OwnedSemaphorePermit> {
         match self.try_reserve(READ) {
@@ -235,7 +247,7 @@ impl Memory {
 
     /// True if little memory is left.
     pub(crate) fn is_scarce(&self) -> bool {
-        // A frame that waits for a reserve also waits for the budget, and so empties it.
+        // A frame that waits for a reserve also queues on the budget, which drains the budget's free permits.
         self.budget.available_permits() < self.total / 4
     }
 

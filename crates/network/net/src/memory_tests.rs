@@ -1,4 +1,4 @@
-//! Healthy clients while the memory for requests is used up: they wait, and nothing deadlocks.
+//! Tests that healthy clients wait, and that nothing deadlocks, while the memory for requests is exhausted.
 
 use futures::FutureExt as _;
 use tokio::time::{sleep, timeout};
@@ -28,7 +28,7 @@ async fn full_world(len: usize) -> (World, Vec<JoinHandle<usize>>) {
     (world, waiting)
 }
 
-/// Sends a frame that must pass, and then lets all waiting requests end.
+/// Sends a frame that must be served, and then releases all waiting requests.
 async fn passes(world: &World, waiting: Vec<JoinHandle<usize>>, frame: &[u8]) {
     let mut client = TcpStream::connect(world.addr).await.expect("connected");
     send(&mut client, frame).await;

@@ -1,4 +1,4 @@
-//! Sends responses in order, and several in one write.
+//! Sends responses in order, coalescing several into one write.
 
 use std::{
     future::poll_fn,
@@ -27,10 +27,10 @@ use crate::{
     transport::{Transport, WriteLimits},
 };
 
-/// Size in bytes at which collected responses are written. The responses to one read then cost one system
-/// call and wake the client once.
+/// Collected responses are written once they reach this size in bytes. Coalescing lets the responses to one
+/// read cost a single system call, and wake the client only once.
 const GATHERED: usize = 64 << 10;
-/// Longest time that a client may leave responses unread if its requests hold memory that others wait for.
+/// How long a client may leave responses unread while its requests hold memory that others are waiting for.
 const UNREAD_SCARCE: Duration = Duration::from_secs(10);
 
 /// A response, with the resources that are released after it was sent.
@@ -38,7 +38,7 @@ pub(crate) struct Answer {
     frame: Option<Frame>,
     /// True if the connection ends after this response.
     last: bool,
-    /// True if it ends because there was no memory for the response.
+    /// True if the response was dropped for lack of memory, which ends the connection.
     is_dropped: bool,
     permit: OwnedSemaphorePermit,
     ready: Ready,
@@ -100,7 +100,8 @@ impl Outbox {
     ) -> Result<(), End> {
         if !self.frame.is_empty() {
             let held: usize = self.held.iter().map(|(permit, _)| permit.num_permits()).sum();
-            // A consumer that pauses between two polls takes no memory from the requests of others.
+            // Use the long timeout unless requests hold memory: a consumer that pauses between polls does not
+            // block the requests of others.
             let scarce = if holds_more || held > SMALL_READ { UNREAD_SCARCE } else { shared.limits.idle };
             let limits = WriteLimits { idle: shared.limits.idle, scarce, memory: &shared.memory };
             let counted = self.held.iter().filter_map(|(_, ready)| ready.counted.as_ref());
@@ -134,11 +135,11 @@ pub(crate) type Answers = FuturesOrdered<BoxFuture<'static, Answer>>;
 pub(crate) struct Queued {
     /// Their length in bytes.
     pub(crate) bytes: AtomicUsize,
-    /// Number of those that count against each budget for responses.
+    /// How many of them count against each response budget.
     pub(crate) counted: [AtomicUsize; ResponseKind::ALL.len()],
 }
 
-/// Counts a finished response until it is sent.
+/// Accounts for a finished response until it is sent.
 struct Ready {
     bytes: usize,
     counted: Option<Counted>,
@@ -146,7 +147,8 @@ struct Ready {
 }
 
 impl Answer {
-    /// Counts a finished response. If there is no memory for it, drops it, and the connection ends.
+    /// Accounts for a finished response. If there is no memory for it, it is dropped and the connection will
+    /// end.
     pub(crate) fn new(
         frame: Option<Frame>,
         last: bool,

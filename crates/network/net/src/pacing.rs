@@ -1,12 +1,12 @@
 //! Turns off packet pacing for connections within this machine.
 //!
-//! The congestion control BBR delays the packets of each connection with timers. Connections within a machine
-//! cannot be congested. For them these timers are most of the cost of a response (docs/benchmarks.md). Other
+//! BBR congestion control paces the packets of each connection with timers. Local connections cannot be
+//! congested, and for them these timers are most of the cost of a response (docs/benchmarks.md). Other
 //! connections keep the congestion control of the system or of their route.
 //!
-//! A socket that has used BBR stays paced, even if its congestion control is changed later. So the congestion
-//! control of a listener is changed before it listens, and accepted connections inherit the change.
-//! Connections from other machines then get the system's congestion control back.
+//! A socket that has used BBR stays paced even if its congestion control is changed later. The change is
+//! therefore made on the listener before it listens, so that accepted connections inherit it. Connections
+//! from other machines are then switched back to the system's congestion control.
 
 use std::{
     io,
@@ -22,7 +22,8 @@ use tracing::debug;
 /// Congestion controls without timers, in order of preference.
 const UNPACED: [&str; 2] = ["cubic", "reno"];
 
-/// The setting for connections from other machines. `None` if the system's choice does not use pacing.
+/// The congestion control to restore on connections from other machines. `None` if the system's default does
+/// not use pacing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Remote(Option<Change>);
 

@@ -1,4 +1,5 @@
-//! Paused connections: a client above its quota gets its response at once, and its next request waits.
+//! Tests of throttling: a client that exceeds its quota gets its response immediately, but its next request
+//! waits.
 
 use ottla_security_core::quotas::Window;
 use tokio::{net::TcpSocket, time::timeout};
@@ -85,7 +86,7 @@ async fn closes_a_paused_connection_when_the_client_disconnects() {
     let connections = ConnectionLimits { total: Some(1), ..ConnectionLimits::default() };
     let world = world(Limits::default(), connections).await;
     drop(paused_client(&world).await);
-    // The limit is one connection. So this client is served only after the first connection has ended.
+    // The limit is one connection, so this client is served only after the first connection has ended.
     let mut next = TcpStream::connect(world.addr).await.expect("connected");
     send(&mut next, b"next").await;
     assert_eq!(timeout(HANGS, receive(&mut next)).await.expect("the first connection has ended"), b"next");

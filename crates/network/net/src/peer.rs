@@ -1,11 +1,11 @@
 //! Sends requests to other nodes.
 //!
-//! A [`Peer`] stands for one address. It connects when the first request needs it, and again after the
-//! connection was lost. Each new connection first agrees on versions (ApiVersions). Many requests can be in
-//! flight, and their responses come in order. Responses are checked as strictly as requests of clients.
+//! A [`Peer`] represents one address. It connects when the first request needs it, and reconnects after the
+//! connection is lost. Each new connection first negotiates API versions (ApiVersions). Many requests can be
+//! in flight, and their responses arrive in order. Responses are validated as strictly as client requests.
 //!
-//! All connections of a node share one [`Network`]. ADR 0046 has the rules for names, identities and
-//! timeouts.
+//! All connections of a node share one [`Network`]. ADR 0046 has the rules for name resolution, identity
+//! checks and timeouts.
 
 mod connect;
 mod connections;
@@ -51,15 +51,16 @@ use target::Target;
 
 /// First API key of Ottla's own APIs. ApiVersions lists them only to Ottla.
 const PRIVATE_KEYS: i16 = 30_000;
-/// Maximum time without progress for a request to a fenced or replaced broker. After this time, the request
-/// fails, so that its sender can turn to the successor.
+/// A request to a fenced or replaced broker fails after this time without progress, so that the caller can
+/// move on to the broker's successor.
 const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum bytes of buffers for large responses that one peer keeps for reuse.
 const KEPT_BUFFERS: usize = 4 << 20;
 
-/// Decides about each response before it gets memory.
+/// Decides whether to read a response, before memory is allocated for it.
 pub trait ResponseCheck: std::fmt::Debug + Send + Sync {
-    /// True if a response of this API and size is read. Otherwise it is skipped: [`PeerError::TooLong`].
+    /// True if a response of this API and size should be read. Otherwise it is skipped, and the request fails
+    /// with [`PeerError::TooLong`].
     fn admits(&self, key: i16, bytes: usize) -> bool;
 }
 
@@ -68,12 +69,12 @@ pub trait ResponseCheck: std::fmt::Debug + Send + Sync {
 pub struct PeerOptions {
     /// Client id of this node.
     pub client_id: Arc<str>,
-    /// Maximum time in which a request makes no progress. After this time, the request fails with
-    /// [`PeerError::TimedOut`] and its connection is closed. The wait for a connection has the same limit.
+    /// How long a request may go without progress before it fails with [`PeerError::TimedOut`] and its
+    /// connection is closed. The wait for a connection has the same limit.
     pub request_timeout: Duration,
-    /// Timeout for connecting and agreeing on versions.
+    /// Timeout for connecting and negotiating versions.
     pub setup_timeout: Duration,
-    /// That timeout doubles after every failure, up to this time. `None` means 30 s.
+    /// `setup_timeout` doubles after every failure, up to this maximum. `None` means 30 s.
     pub setup_timeout_max: Option<Duration>,
     /// Maximum time without any packet from the peer. After this time, the connection counts as lost.
     pub network_timeout: Duration,
@@ -83,23 +84,25 @@ pub struct PeerOptions {
     pub backoff: Backoff,
     /// Maximum size of a response in bytes. A longer one closes the connection.
     pub max_response_bytes: usize,
-    /// Free bytes for responses, at least `max_response_bytes`. A response waits for its bytes, and holds
-    /// them until its last slice is dropped. With this, a response that is too long is only skipped.
+    /// Memory budget for responses, in bytes, which must be at least `max_response_bytes`. A response waits
+    /// for its share, and holds it until its last slice is dropped. If this is set, a response that is too
+    /// long is skipped instead of closing the connection.
     pub response_memory: Option<Arc<Semaphore>>,
-    /// Serves callers that keep the contents of their responses, and so cannot wait for memory.
+    /// An alternative to `response_memory` for callers that keep the contents of their responses, and
+    /// therefore cannot wait for memory to be released.
     pub response_check: Option<Arc<dyn ResponseCheck>>,
     /// Counts the requests and responses.
     pub metrics: Arc<Channel>,
-    /// Protection of the connection.
+    /// TLS and SASL settings of the connection.
     pub security: Arc<PeerSecurity>,
-    /// The user whom each connection acts for, after this node's own login (ADR 0034).
+    /// The user on whose behalf each connection acts, after this node has authenticated as itself (ADR 0034).
     pub user: Option<Arc<OttlaActAsRequest>>,
-    /// An advertised address with the socket to use for it. A container may not reach its own advertised
-    /// port.
+    /// An advertised address, and the socket address to connect to instead. This is needed because a
+    /// container may be unable to reach its own advertised port.
     pub shortcut: Option<Arc<(Address, SocketAddr)>>,
     /// Addresses and states of this process's peers.
     pub network: Arc<Network>,
-    /// True if the cluster works without these connections. Their failures are not reported then.
+    /// True if the cluster works without these connections, in which case their failures are not reported.
     pub is_optional: bool,
 }
 
@@ -158,11 +161,11 @@ pub enum PeerError {
         theirs: Option<RangeInclusive<i16>>,
     },
     /// The response is malformed, too long, or belongs to another request. The connection was closed.
-    #[error("the answer is malformed: {0}")]
+    #[error("the response is malformed: {0}")]
     Corrupt(#[from] DecodeError),
     /// The response has this many bytes, and was skipped. See [`PeerOptions::response_memory`]. The second
-    /// value has its first bytes after the correlation id.
-    #[error("the answer has {0} bytes, which is too long")]
+    /// field contains its first bytes after the correlation id.
+    #[error("the response has {0} bytes, which is too long")]
     TooLong(usize, bytes::Bytes),
     /// The request has a field that its version cannot encode. This is a bug in the caller.
     #[error(transparent)]
@@ -180,7 +183,7 @@ struct Inner {
     /// State of the attempts to connect. The lock is held while connecting, so that only one connection is
     /// made.
     attempts: Arc<Mutex<Attempts>>,
-    /// Ends the requests that wait for a connection.
+    /// Wakes and fails the requests that are waiting for a connection.
     closed: Notify,
     /// The latest connection.
     link: parking_lot::Mutex<Option<Arc<Link>>>,
@@ -217,7 +220,8 @@ impl Peer {
         (host, *port)
     }
 
-    /// True if the peer has agreed to a login, for which this node still waits for its own token or ticket.
+    /// True if the SASL handshake has succeeded, but this node is still waiting for its own OAuth token or
+    /// Kerberos ticket.
     pub fn waits_for_credential(&self) -> bool {
         Arc::strong_count(&self.0.target.credential_waits) > 1
     }
@@ -273,8 +277,9 @@ impl Peer {
                 },
             };
             let version = link.agree(key, versions).inspect_err(|_| {
-                // A broker may have taken a controller's address, or the other way round. The lack of a
-                // private API only shows that the peer runs Kafka, or another release.
+                // This may be the wrong node: a broker may have taken over a controller's address, or vice
+                // versa. A missing private API, however, only shows that the peer runs Kafka or another
+                // release.
                 if key < PRIVATE_KEYS {
                     self.doubt(&link);
                 }
@@ -300,7 +305,8 @@ impl Peer {
         })
     }
 
-    /// Returns after `limit` without progress, or sooner if the peer has lost its role.
+    /// Completes after `limit` without progress, or sooner if the peer is a broker that was fenced or
+    /// replaced.
     async fn stalled(&self, limit: Duration, link: Option<&Link>) {
         let Inner { target, options, .. } = &*self.0;
         let is_deposed = || options.network.has_lost_role(target.id, link.and_then(|link| link.epoch));
@@ -314,8 +320,8 @@ impl Peer {
         }
     }
 
-    /// Returns the version and the response to a request of type `R`. Counts refusals such as
-    /// `NOT_CONTROLLER`.
+    /// Decodes the response to a request of type `R`, and returns it with its version. Also tracks errors
+    /// such as `NOT_CONTROLLER`, which suggest that the connection has reached the wrong node.
     ///
     /// # Errors
     /// The response is malformed. The connection is closed then.
@@ -331,8 +337,8 @@ impl Peer {
         Ok((version, response))
     }
 
-    /// Reports that the wrong node may have sent the latest response. After 3 s of such responses, requests
-    /// use a new connection.
+    /// Reports that the latest response may have come from the wrong node. After 3 s of only such responses,
+    /// the connection is replaced.
     pub fn refused(&self) {
         if let Some(link) = self.open_link() {
             self.doubt(&link);

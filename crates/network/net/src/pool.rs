@@ -1,4 +1,5 @@
-//! Reuses buffers for large frames. Page faults in new memory cost more than all other work on a frame.
+//! A pool of reusable buffers for large frames. Without it, the page faults in newly allocated memory would
+//! cost more than all other work on a frame.
 
 use std::sync::Arc;
 
@@ -8,12 +9,13 @@ use parking_lot::Mutex;
 /// Minimum size in bytes of frames that get a pooled buffer. Smaller frames are copied from the read buffer
 /// into memory of their own size.
 pub(crate) const POOLED_MIN: usize = 16 << 10;
-/// Maximum size in bytes of a pooled buffer. Larger ones are rare and would keep much memory.
+/// Maximum size in bytes of a pooled buffer. Larger frames are rare, and pooling their buffers would tie up a
+/// lot of memory.
 const POOLED_MAX: usize = 4 << 20;
 /// Number of size classes: four for each power of two from `POOLED_MIN` to `POOLED_MAX`.
 const CLASSES: usize = 4 * 8 + 1;
 
-/// Free buffers by size class, up to a total size.
+/// Free buffers, grouped by size class, with a limit on their total size.
 #[derive(Debug)]
 pub struct BufferPool {
     classes: Mutex<Classes>,
@@ -33,7 +35,7 @@ impl BufferPool {
         Arc::new(Self { classes: Mutex::new(classes), keep_max })
     }
 
-    /// Returns the bytes of the free buffers.
+    /// Returns the total size of the free buffers, in bytes.
     pub fn kept(&self) -> usize {
         self.classes.lock().kept
     }

@@ -1,8 +1,9 @@
-//! The memory budget for responses that are not sent yet, shared by all connections (docs/adr/0029).
+//! The memory budget for unsent responses, which all connections share (docs/adr/0029).
 //!
-//! The size of a response is known only when it exists. So a response takes its share afterwards, even beyond
-//! the limit. While the budget is used up, no long request begins, and clients that leave responses unread
-//! are closed.
+//! Without it, clients that request large responses and never read them could use up all memory. The size of
+//! a response is known only once it has been built, so it is charged to the budget afterwards, even if that
+//! exceeds the limit. While the budget is exhausted, no long request (`Work::Long`) starts, and the
+//! connections of clients that do not read their responses are closed.
 
 use std::{
     sync::{
@@ -17,9 +18,10 @@ use tokio::{sync::Notify, time::sleep};
 
 use crate::{Frame, Part, end::End};
 
-/// Size in bytes from which a response counts. Smaller ones fit into the socket.
+/// Minimum size in bytes of a response that is charged to the budget. Smaller ones fit into the socket
+/// buffer.
 const COUNTED_MIN: usize = 16 << 10;
-/// Size in bytes from which a response is dropped at once if twice the budget is used.
+/// Minimum size in bytes of a response that is dropped immediately while twice the budget is in use.
 const DROPPED_MIN: usize = 256 << 10;
 /// Interval for checking the budget while a response is overdue.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,17 +29,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The kinds of responses. Each has its own budget.
 #[derive(Clone, Copy)]
 pub(crate) enum ResponseKind {
-    /// Responses to other requests than Fetch.
+    /// Responses to all requests except Fetch.
     Encoded,
-    /// Responses to Fetch. Many consumers may share the same records, so these delay no request.
+    /// Responses to Fetch. Many consumers may share the same records in memory, so exhausting this budget
+    /// does not delay any request.
     Records,
 }
 
 impl ResponseKind {
     pub(crate) const ALL: [Self; 2] = [Self::Encoded, Self::Records];
 
-    /// Returns the longest time that a response may stay unsent while its budget is used up. Then its
-    /// connection is closed. Records get the default request timeout of consumers and followers.
+    /// Returns how long a response may stay unsent while its budget is exhausted, before its connection is
+    /// closed. For Fetch responses, this is the default request timeout of consumers and followers.
     pub(crate) fn unsent_max(self) -> Duration {
         Duration::from_secs(match self {
             Self::Encoded => 5,
@@ -46,9 +49,9 @@ impl ResponseKind {
     }
 }
 
-/// The bytes of unsent responses.
+/// Tracks the memory that unsent responses use.
 pub(crate) struct ResponseMemory {
-    /// Bytes of each kind.
+    /// Bytes in use, for each kind of response.
     used: [AtomicUsize; ResponseKind::ALL.len()],
     /// Limit in bytes for each kind.
     limit: usize,
@@ -61,7 +64,8 @@ impl ResponseMemory {
         Arc::new(Self { used: Default::default(), limit, freed: Notify::new(), counts })
     }
 
-    /// Counts a response until the result is dropped. Returns `None` for a small response.
+    /// Charges a response to the budget until the returned guard is dropped. Returns `None` for a small
+    /// response.
     pub(crate) fn count(self: &Arc<Self>, frame: &Frame) -> Option<Counted> {
         let in_memory = frame.0.iter().filter(|part| matches!(part, Part::Bytes(_)));
         let bytes = Some(in_memory.map(Part::len).sum()).filter(|bytes| *bytes >= COUNTED_MIN)?;
@@ -72,20 +76,21 @@ impl ResponseMemory {
         Some(Counted { memory: self.clone(), bytes, kind })
     }
 
-    /// True if a new response must be dropped. Requests that are not long never wait for the budget, but a
-    /// few have large responses. Such is the JoinGroup of a large group's leader.
+    /// True if a new response must be dropped, because it is large and twice the budget is in use. Only long
+    /// requests wait for the budget, but a few others also have large responses, such as the JoinGroup
+    /// request of a large group's leader.
     pub(crate) fn is_excess(&self, frame: &Frame) -> bool {
         matches!(&frame.0[..], [only] if only.len() >= DROPPED_MIN)
             && self.used[ResponseKind::Encoded as usize].load(Ordering::SeqCst)
                 >= self.limit.saturating_mul(2)
     }
 
-    /// True if a budget is used up.
+    /// True if the budget for this kind of response is exhausted.
     pub(crate) fn is_full(&self, kind: ResponseKind) -> bool {
         self.used[kind as usize].load(Ordering::SeqCst) >= self.limit
     }
 
-    /// Waits until a long request may begin.
+    /// Waits until the budget has free capacity, so that a long request may start.
     pub(crate) async fn room(&self) {
         loop {
             let freed = self.freed.notified();
@@ -96,7 +101,7 @@ impl ResponseMemory {
         }
     }
 
-    /// Returns when a response that is ready now has stayed unsent for too long.
+    /// Completes when a response that is ready now has exceeded its time limit and its budget is exhausted.
     pub(crate) async fn overdue(&self, kind: ResponseKind) -> End {
         sleep(kind.unsent_max()).await;
         while !self.is_full(kind) {
@@ -105,14 +110,14 @@ impl ResponseMemory {
         self.close()
     }
 
-    /// Counts a connection that ends because of its unsent responses.
+    /// Counts a connection that is closed because of its unsent responses.
     pub(crate) fn close(&self) -> End {
         self.counts.closed.add(1);
         End::Unread
     }
 }
 
-/// The share of one response.
+/// The bytes that one response has charged to the budget. They are released on drop.
 pub(crate) struct Counted {
     memory: Arc<ResponseMemory>,
     pub(crate) bytes: usize,

@@ -64,13 +64,13 @@ impl Server {
         }
     }
 
-    /// Reports the memory of requests and of free buffers.
+    /// Registers the memory of requests and of pooled free buffers with the memory metrics.
     pub fn report_to(&self, used: &MemoryUse) {
         used.add(MemoryPart::Requests.name(), &self.memory, Memory::used);
         used.add(MemoryPart::BufferPools.name(), &self.memory.pool, BufferPool::kept);
     }
 
-    /// Sets a function that gets the id of each connection that has ended.
+    /// Sets a callback that is called with the id of each connection that has ended.
     #[must_use]
     pub fn on_close(self, on_close: Arc<dyn Fn(u64) + Send + Sync>) -> Self {
         Self { on_close, ..self }
@@ -109,14 +109,14 @@ impl Server {
         }
     }
 
-    /// Closes the connections whose requests wait for a response. The listeners stay open.
+    /// Closes the connections that have a request waiting for its response. The listeners stay open.
     pub fn end_waiting_requests(&self) {
         for listener in self.open.lock().iter().flat_map(HashMap::values) {
             listener.draining.send_modify(|_| {});
         }
     }
 
-    /// Closes all listeners like [`close`](Self::close), at the same time.
+    /// Closes all listeners concurrently, each as [`close`](Self::close) does.
     pub async fn stop(&self) {
         let listeners = self.open.lock().take().unwrap_or_default();
         join_all(listeners.into_values().map(|listener| listener.close(self.limits.drain))).await;

@@ -1,4 +1,4 @@
-//! The interface between connections and the code that understands frames.
+//! The interface between the connections and the service that handles their request frames.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,17 +23,17 @@ pub struct ConnectionInfo {
     pub peer: SocketAddr,
     /// Identity from the client's TLS certificate. `None` if the client has sent none.
     pub certified: Option<Principal>,
-    /// Counters of the listener.
+    /// The listener's authentication counters.
     pub logins: Arc<LoginCounts>,
 }
 
-/// The time at which the next request of the same connection is served.
+/// When the next request on the same connection may be processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Immediately, while this request still waits for its response.
     AtOnce,
-    /// After the response was sent, so that the next request sees all effects of this one. Meanwhile, later
-    /// requests stay in the socket, except the bytes of at most one read.
+    /// After the response has been sent, so that the next request sees all effects of this one. Until then,
+    /// later requests stay in the socket buffer, except for what a single read may already have taken.
     WhenAnswered,
 }
 
@@ -41,18 +41,19 @@ pub enum Next {
 pub enum Outcome {
     /// The response is ready.
     Now(Frame),
-    /// The response comes later. The order of the request's effects is already fixed. If the future returns
-    /// `None`, there is no response, and the connection is closed after the earlier responses.
+    /// The response is produced asynchronously, but the order of the request's effects is already fixed. If
+    /// the future returns `None`, there is no response, and the connection is closed after the earlier
+    /// responses.
     Later {
-        /// Future of the response.
+        /// Resolves to the response.
         answer: BoxFuture<'static, Option<Frame>>,
-        /// Bytes of memory that the request holds while it waits; `None` for the whole frame.
+        /// Bytes of memory that the request holds while it waits. `None` means the size of the whole frame.
         holds: Option<usize>,
-        /// The time at which the connection's next request is served.
+        /// When the connection's next request may be processed.
         next: Next,
     },
-    /// The response comes later, and the connection is closed after it. `None` closes the connection without
-    /// a response.
+    /// The response is produced asynchronously, and the connection is closed after it. If the future returns
+    /// `None`, the connection is closed without a response.
     Last(BoxFuture<'static, Option<Frame>>),
     /// There is no response, as for Produce with acks=0.
     Silent,
@@ -61,7 +62,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Replaces the future of a response that comes later.
+    /// Replaces the future of an [`Outcome::Later`]. Other outcomes are returned unchanged.
     pub(crate) fn map_later(
         self,
         change: impl FnOnce(BoxFuture<'static, Option<Frame>>) -> BoxFuture<'static, Option<Frame>>,
@@ -73,23 +74,24 @@ impl Outcome {
     }
 }
 
-/// The work that a frame may cause. All work but the quick one leaves the worker threads, and few such calls
-/// run at the same time (docs/adr/0029).
+/// How much work a request may cause. Everything except `Quick` and `Query` runs off the Tokio worker
+/// threads, with limited concurrency (docs/adr/0029).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// A few milliseconds at most.
     Quick,
-    /// The same as `Quick`, but the call waits until the connection's earlier responses are sent. So its
-    /// response never shows an older state than they do (docs/adr/0017).
+    /// The same as `Quick`, but the call waits until the connection's earlier responses have been sent, so
+    /// that its response never shows an older state than they do (docs/adr/0017).
     Query,
-    /// A step of a login that may block its thread.
+    /// An authentication step that may block its thread.
     Login,
     /// A large request whose work grows only with its size, or a request for the controller.
     Large,
-    /// The same as `Large`, but from another node. It never waits for the work of clients.
+    /// The same as `Large`, but sent by another node. It never waits behind the requests of clients.
     Cluster,
-    /// Work and response may grow with the node's state. The call waits until the connection's earlier
-    /// responses are sent, and until there is memory for responses.
+    /// A request whose work and response may grow with the node's state, such as ListGroups. The call waits
+    /// until the connection's earlier responses have been sent, and until the response budget has free
+    /// capacity.
     Long,
 }
 
@@ -99,12 +101,12 @@ impl Work {
     }
 }
 
-/// Serves frames. One value serves all connections.
+/// Handles request frames. A single instance serves all connections.
 pub trait FrameService: Send + Sync + 'static {
     /// State of one connection.
     type Session: Send + 'static;
 
-    /// Called when a connection is ready for requests, with TLS after the handshake.
+    /// Called when a connection is ready for requests. With TLS, that is after the handshake.
     fn open(&self, connection: ConnectionInfo) -> Self::Session;
 
     /// True once the client has authenticated. Until then, [`Limits::login`] limits the lifetime of the
@@ -121,40 +123,42 @@ pub trait FrameService: Send + Sync + 'static {
         None
     }
 
-    /// Returns the time for which the session's next frame must wait, because the client has exceeded a
-    /// quota. Meanwhile, frames stay in the socket, except the bytes of at most one read. Earlier responses
-    /// are sent.
+    /// Returns how long to delay the session's next frame, because the client has exceeded a quota. During
+    /// the delay, earlier responses are still sent, and new frames stay in the socket buffer, except for what
+    /// a single read may already have taken.
     fn pause(&self, session: &Self::Session) -> Option<Duration> {
         let _ = session;
         None
     }
 
-    /// Returns the meter for the writes from the session's last call until its next one. Without a meter,
-    /// nothing is measured, unless earlier responses are unsent: the earlier meter then stays.
+    /// Returns the meter that is charged for the time spent on socket writes between the session's latest
+    /// call and its next one. `None` turns metering off, unless earlier responses are still unsent, in which
+    /// case the previous meter stays in effect.
     fn send_meter(&self, session: &Self::Session) -> Option<Arc<dyn SendMeter>> {
         let _ = session;
         None
     }
 
-    /// True if the connection of a session must not be closed now, although it is idle.
+    /// True if the session's connection is currently exempt from the idle timeout.
     fn stays_open(&self, session: &Self::Session) -> bool {
         let _ = session;
         false
     }
 
-    /// True if a waiting request must end as soon as the client closes the connection. Otherwise that can
-    /// take two seconds while no further request is read.
+    /// True if a waiting request must be canceled as soon as the client closes the connection. Otherwise it
+    /// can take two seconds to notice the close while no further request is being read.
     fn ends_with_peer(&self, session: &Self::Session) -> bool {
         let _ = session;
         false
     }
 
-    /// Returns the work that the session's next frame may cause.
+    /// Estimates how much work the session's next frame may cause.
     fn work(&self, session: &Self::Session, frame: &Bytes) -> Work;
 
-    /// Serves a complete frame, without its length prefix. The calls of one session come in order of arrival
-    /// and never at the same time. After [`Next::WhenAnswered`], the next call comes when the response was
-    /// sent. The call must not block, except for writes to local files, or if its [`Work`] is not quick.
+    /// Handles a complete frame, given without its length prefix. The calls for one session are made in order
+    /// of arrival, and never concurrently. After [`Next::WhenAnswered`], the next call is made once the
+    /// response has been sent. If its [`Work`] is quick, the call must not block, except to write to local
+    /// files.
     fn call(&self, session: &mut Self::Session, frame: Bytes) -> Outcome;
 }
 
@@ -166,27 +170,28 @@ pub struct Limits {
     /// `queued.max.request.bytes`: memory for requests that are being read or served, over all connections.
     /// About a quarter of it is reserved for finishing half-read requests.
     pub queued_max_bytes: usize,
-    /// Memory for each of the two kinds of unsent responses, unless `queued_max_bytes` is less.
+    /// Budget for unsent responses, capped at `queued_max_bytes`. It applies separately to Fetch responses
+    /// and to all others.
     pub unsent_max_bytes: usize,
     /// Maximum number of requests per connection that wait for their responses. Beyond it, no more requests
     /// are read from the connection.
     pub in_flight_max: usize,
     /// `connections.max.idle.ms`: an idle connection without requests in flight is closed after this time.
-    /// The same applies to half a request without further bytes, and to a client that does not read its
+    /// The same timeout applies to a client that stalls in the middle of a request, or does not read its
     /// response.
     pub idle: Duration,
     /// Maximum time for the TLS handshake of a client.
     pub handshake: Duration,
-    /// Maximum time until a client has authenticated. Afterwards, its connection is closed, even if the
-    /// client still sends bytes.
+    /// Maximum time for a client to authenticate. After that, its connection is closed even if it is still
+    /// sending bytes.
     pub login: Duration,
-    /// Time that requests in flight have to finish during the shutdown.
+    /// How long in-flight requests may take to finish during shutdown.
     pub drain: Duration,
     /// `socket.send.buffer.bytes`; `None` lets the kernel decide.
     pub send_buffer: Option<usize>,
     /// `socket.receive.buffer.bytes`; `None` lets the kernel decide.
     pub receive_buffer: Option<usize>,
-    /// Limits of socket buffers on a node with little memory. `None` if only the two sizes above apply.
+    /// Limits on socket buffers for a node with little memory. `None` if only the two sizes above apply.
     pub crowding: Option<Crowding>,
     /// `socket.listen.backlog.size`.
     pub backlog: u32,
@@ -211,8 +216,8 @@ impl Default for Limits {
     }
 }
 
-/// Counts the time for sending responses against a quota.
+/// Charges the time spent on sending responses to a quota.
 pub trait SendMeter: Send + Sync {
-    /// Adds time that a thread has spent on a write. Waits for the client do not count.
+    /// Adds the time that a thread has spent in a write, excluding any time spent waiting for the client.
     fn add_time(&self, time: Duration);
 }

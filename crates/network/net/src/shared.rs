@@ -1,4 +1,8 @@
-//! State that the connections of a listener share, and the threads for their long calls (docs/adr/0029).
+//! State that the connections of a listener share, and the scheduling of expensive calls (docs/adr/0029).
+//!
+//! An expensive call would delay every other connection on its Tokio worker, so it runs with
+//! `block_in_place`. To limit the number of threads and the memory that such calls use, each must first
+//! acquire a permit, called a turn, from the semaphore for its kind of work.
 
 use std::{sync::Arc, task::Poll, time::Duration};
 
@@ -18,13 +22,15 @@ use crate::{
     response_memory::ResponseMemory,
 };
 
-/// Maximum number of calls of one kind that run at the same time on a listener. Further ones wait, and use no
-/// thread meanwhile. Large work gets one per worker, if that is more.
+/// Maximum number of concurrent calls of one kind on a listener. Further calls wait without occupying a
+/// thread. For TLS handshakes, `Work::Large` and `Work::Cluster`, the limit is the number of workers if that
+/// is higher.
 pub(crate) const BLOCKING_MAX: usize = 4;
-/// Time after which a large or long call no longer counts against that maximum. It may wait for a hung disk.
+/// Time after which a large or long call releases its permit even if it is still running. Otherwise a few
+/// calls that wait for a hung disk would block all others.
 const TURN: Duration = Duration::from_secs(1);
 
-/// Gets the id of each connection that has ended.
+/// Callback that is called with the id of each connection that has ended.
 pub(crate) type OnClose = Arc<dyn Fn(u64) + Send + Sync>;
 
 pub(crate) struct ServerState {
@@ -34,13 +40,13 @@ pub(crate) struct ServerState {
     pub(crate) memory: Arc<Memory>,
     pub(crate) responses: Arc<ResponseMemory>,
     pub(crate) turns: Turns,
-    /// True once the shutdown has begun. A notification with the value false ends the waiting requests. One
-    /// channel serves both, so that a waiting request registers only once.
+    /// True once shutdown has begun. A notification with the value false cancels the waiting requests
+    /// instead. One channel carries both signals, so that a waiting request has to register only one waker.
     pub(crate) draining: watch::Receiver<bool>,
 }
 
-/// Permits for calls that leave the workers. Each kind of work has its own, so that it never waits for
-/// another.
+/// Permits for calls that run off the worker threads. Each kind of work has its own semaphore, so that it
+/// never waits behind another kind.
 pub(crate) struct Turns {
     /// For steps of TLS handshakes that may verify certificates.
     pub(crate) handshakes: Arc<Semaphore>,
@@ -65,7 +71,7 @@ impl Turns {
 }
 
 impl ServerState {
-    /// Waits until a call may begin. The call keeps the result until it ends.
+    /// Waits until a call may start. The caller must keep the returned guard until the call ends.
     pub(crate) async fn turn(&self, work: Work) -> Turn {
         match work {
             Work::Quick | Work::Query => Turn::Free,
@@ -76,7 +82,8 @@ impl ServerState {
         }
     }
 
-    /// Calls the service. Unless the work is quick, other connections move to another thread.
+    /// Calls the service. Unless the work is quick, the worker's other tasks are first handed to another
+    /// thread.
     pub(crate) fn call(&self, session: &mut dyn AnySession, frame: Bytes, work: Work) -> Outcome {
         let outcome = block_in_place_if(!work.is_quick(), || session.call(frame));
         match work {
@@ -91,8 +98,8 @@ impl ServerState {
     }
 }
 
-/// Waits for a permit, and for room in `responses`. The permit is returned with the result, or after
-/// [`TURN`].
+/// Waits for a permit, and then for free capacity in `responses`. The permit is released when the returned
+/// guard is dropped, or after [`TURN`] at the latest.
 async fn turn(turns: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> Turn {
     let permit = turns.clone().acquire_owned().await;
     if let Some(responses) = responses {
@@ -104,7 +111,7 @@ async fn turn(turns: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> Tur
     }))
 }
 
-/// The right to run a call.
+/// A guard that holds the permit of a running call.
 pub(crate) enum Turn {
     /// The call needs no permit.
     Free,
@@ -122,7 +129,8 @@ impl Drop for Turn {
     }
 }
 
-/// Finishes the response to a long request. Each step needs a turn, because any step may build it.
+/// Drives the response future of a long request to completion. Each poll needs a permit, because any of them
+/// may be the one that builds the response.
 async fn finish_in_turns(
     mut answer: BoxFuture<'static, Option<Frame>>,
     turns: Arc<Semaphore>,
@@ -140,12 +148,13 @@ async fn finish_in_turns(
     }
 }
 
-/// Returns when the shutdown begins.
+/// Completes when shutdown begins.
 pub(crate) async fn drain_begins(draining: &mut watch::Receiver<bool>) {
     let _ = draining.wait_for(|draining| *draining).await;
 }
 
-/// Returns true when the shutdown has begun, or false when the waiting requests must end.
+/// Waits until shutdown begins (returns true), or until the waiting requests must be canceled (returns
+/// false).
 pub(crate) async fn interruption(draining: &mut watch::Receiver<bool>) -> bool {
     let has_begun = *draining.borrow();
     has_begun || draining.changed().await.is_err() || *draining.borrow()

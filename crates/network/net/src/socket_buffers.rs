@@ -1,9 +1,9 @@
 //! Limits the kernel's socket buffers on a node with little memory.
 //!
-//! A cgroup counts these buffers. Each client that waits for memory fills its receive buffer, and each client
-//! that stops reading fills its send buffer. Left to itself, the kernel lets both grow to megabytes. A
-//! connection gets its sizes from the listener, because a later change would shrink a window that the client
-//! already knows.
+//! Socket buffers count toward a cgroup's memory limit. A client that is waiting for request memory fills its
+//! receive buffer, and a client that stops reading fills its send buffer. By default, the kernel lets both
+//! grow to megabytes. The sizes are set on the listening socket and inherited by new connections, because
+//! changing them later would shrink a TCP window that has already been advertised to the client.
 
 use std::io;
 
@@ -13,8 +13,9 @@ use tracing::debug;
 
 use crate::transport::set_option;
 
-/// Sizes of receive buffers, in bytes of the kernel's memory. A connection may queue half as many unsent
-/// bytes. Bytes in flight do not count, so the distance to a consumer does not limit its speed.
+/// Receive buffer sizes, in bytes of kernel memory, depending on the number of open connections. A connection
+/// may queue half that amount of unsent data. Bytes in flight are not counted, so the round-trip time to a
+/// consumer does not limit its throughput.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Crowding {
     /// Number of connections that get `first_bytes`.
@@ -26,7 +27,7 @@ pub struct Crowding {
 }
 
 impl Crowding {
-    /// Sets the sizes for a listener's next connections, when `open` ones exist.
+    /// Sets the sizes that the listener's next connections inherit, given that `open` connections exist.
     pub(crate) fn apply(self, listener: &TcpListener, open: usize) {
         let bytes = if open < self.connections { self.first_bytes } else { self.further_bytes };
         if let Err(error) = set_sizes(listener, bytes / 2) {
@@ -51,7 +52,7 @@ mod tests {
 
     const CROWDING: Crowding = Crowding { connections: 2, first_bytes: 256 << 10, further_bytes: 32 << 10 };
 
-    /// Returns both ends of a new connection, when `open` ones exist.
+    /// Returns both ends of a new connection, sized as if `open` connections existed.
     async fn connect(listener: &TcpListener, open: usize) -> (TcpStream, TcpStream) {
         CROWDING.apply(listener, open);
         let client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");

@@ -32,10 +32,10 @@ use crate::{
 };
 pub(crate) use crate::{ConnectionLimits, Limits};
 
-/// Size in bytes of a response that no socket takes without a reader.
+/// Size in bytes of a response that is too large for the socket buffers, so the client has to read it.
 pub(crate) const LARGE: usize = 24 << 20;
 
-/// A service that echoes frames. The first byte selects another reaction:
+/// A service that echoes frames, unless the first byte selects a different behavior:
 /// - `w` waits for a later `g`.
 /// - `s` sends no response.
 /// - `c` closes the connection.
@@ -48,7 +48,7 @@ pub(crate) const LARGE: usize = 24 << 20;
 /// - `G` is large work with such a response.
 /// - `H` is long work that blocks its thread until a later `g`. `K` is the same as large work.
 /// - `e` is exempt from quotas, so it has no meter.
-/// - `N` is work of another node.
+/// - `N` is work for another node (`Work::Cluster`).
 /// - `R` is answered with [`LARGE`] bytes of records.
 pub(crate) struct Echo {
     pub(crate) go: Arc<Semaphore>,
@@ -58,7 +58,8 @@ pub(crate) struct Echo {
     pub(crate) needs_login: AtomicBool,
     /// Identities of the clients, from their certificates.
     pub(crate) certified: Mutex<Vec<Option<Principal>>>,
-    /// The connection of the last client above its quota, and the end of its pause.
+    /// The id of the connection that most recently exceeded its quota, and the time at which its throttling
+    /// ends.
     pub(crate) paused: Mutex<Option<(u64, Instant)>>,
     /// Counts the measured writes, from the second request of each connection on.
     pub(crate) writes: Arc<AtomicUsize>,
@@ -196,7 +197,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Begins the shutdown. The task ends with it.
+    /// Begins the shutdown, and returns a task that ends when it is complete.
     pub(crate) fn stop(&self) -> JoinHandle<()> {
         let server = self.server.clone();
         tokio::spawn(async move { server.stop().await })
@@ -259,8 +260,8 @@ pub(crate) async fn closed(stream: &mut (impl AsyncRead + Unpin)) -> bool {
     matches!(stream.read(&mut [0; 16]).await, Ok(0) | Err(_))
 }
 
-/// Runs `work` while tokio's clock stands still. So `work` cannot rely on a timer, and a stall of the process
-/// ends no time limit.
+/// Runs `work` with Tokio's clock frozen, so that `work` cannot rely on a timer, and a stall of the process
+/// cannot trigger a timeout.
 pub(crate) async fn without_time<T>(work: impl Future<Output = T>) -> T {
     tokio::time::pause();
     // A paused clock jumps to the next timer, unless a blocking task runs.
@@ -308,8 +309,8 @@ async fn sends_answers_to_one_read_together() {
         assert_eq!(client.read(&mut first).await.expect("answers"), bytes.len(), "came in several pieces");
         assert!(first == bytes);
     }
-    // The frames include a file, more than one write, and a refusal at the end. The responses before the
-    // refusal must still come.
+    // The responses include a file range and need more than one write. The responses before the rejected
+    // frame near the end must still arrive.
     let large = vec![b'x'; 50_000];
     let bodies = [&b"1"[..], b"f", &large, b"2", &large, &large, b"3", b"c", b"4"];
     client.write_all(&together(&bodies)).await.expect("sent");
@@ -495,7 +496,7 @@ async fn closes_one_listener_and_serves_the_others() {
     assert!(TcpStream::connect(address).await.is_err(), "still accepts connections");
     send(&mut first, b"2").await;
     assert_eq!(receive(&mut first).await, b"2");
-    // A listener that opens too late is closed at once.
+    // A listener that is opened after shutdown is closed immediately.
     world.stop().await.expect("it ends");
     let late = Listener {
         name: "LATE".into(),

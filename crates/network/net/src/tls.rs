@@ -1,7 +1,8 @@
-//! TLS: the settings of a listener, and of connections to the same listener on other nodes.
+//! The TLS settings of a listener, which also apply to connections to the same listener on other nodes.
 //!
-//! `ottla-tls` makes them from the files that this module reads and watches. `session` encrypts and
-//! decrypts the bytes of a client's connection.
+//! This module reads the key stores, trust stores and certificate revocation lists (CRLs), and reloads them
+//! when they change. `ottla-tls` builds the rustls configurations from them, and `session` encrypts and
+//! decrypts the bytes of a client connection.
 
 #[cfg(any(test, feature = "conversation"))]
 pub mod conversation;
@@ -34,7 +35,7 @@ use files::{FileState, states};
 pub struct TlsError {
     /// Name of the listener.
     listener: Arc<str>,
-    /// Description with the key or file, and the remedy.
+    /// A description that names the setting or file, and says how to fix it.
     problem: String,
 }
 
@@ -43,25 +44,25 @@ impl TlsError {
         Self { listener: listener.into(), problem: problem.0 }
     }
 
-    /// Returns the description without the listener.
+    /// Returns the description without the name of the listener.
     pub fn problem(&self) -> &str {
         &self.problem
     }
 }
 
-/// TLS settings of a listener. They can be replaced while the process runs. Only new connections then use the
-/// new ones.
+/// TLS settings of a listener. They can be replaced at runtime, which affects only new connections.
 #[derive(Debug)]
 pub struct Tls {
     listener: Arc<str>,
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
     accepts: bool,
     current: ArcSwap<Current>,
-    /// True if the last update could not use the files with revocation lists.
+    /// True if the last update failed to load the CRL files.
     has_unusable_lists: AtomicBool,
 }
 
-/// Settings that are in use. Each has its own cache of sessions, so no session is resumed after a change.
+/// The settings in effect. Each instance has its own session cache, so no TLS session is resumed after a
+/// change.
 #[derive(Debug)]
 struct Current {
     stores: Arc<Stores>,
@@ -99,11 +100,12 @@ impl Tls {
         Ok(Arc::new(Self { listener: listener.into(), accepts, current, has_unusable_lists: false.into() }))
     }
 
-    /// Uses changed settings, and files that have changed. Returns false if nothing has changed. Reads files.
+    /// Applies changed settings and reloads changed files, which does blocking I/O. Returns false if nothing
+    /// has changed.
     ///
     /// # Errors
-    /// The reason why the new revocation lists, or the other new settings, cannot be used. Only that part
-    /// keeps its old state.
+    /// The new revocation lists, or the other new settings, are unusable. The two are updated independently,
+    /// so only the one that failed keeps its old state.
     pub fn update(&self, config: TlsConfig) -> Result<bool, TlsError> {
         let now = self.current.load_full();
         let error = |problem| TlsError::new(&self.listener, problem);
@@ -137,8 +139,8 @@ impl Tls {
         Ok(next)
     }
 
-    /// Checks whether new settings can be used. Reads files. On the listener between brokers, they must also
-    /// work with the old settings, which other brokers still have.
+    /// Checks whether new settings can be used, which does blocking I/O. On the inter-broker listener, they
+    /// must also be compatible with the old settings, which the other brokers still use.
     ///
     /// # Errors
     /// The reason why they cannot be used.
@@ -155,13 +157,13 @@ impl Tls {
         Lists::read(&next, next.settings.config()).map(drop).map_err(error)
     }
 
-    /// Returns the time at which the first revocation list expires, in seconds since 1970. `None` if none
-    /// expires.
+    /// Returns the earliest expiry time of the revocation lists, in seconds since the Unix epoch. `None` if
+    /// none of them expires.
     pub fn lists_expire(&self) -> Option<u64> {
         self.current.load().lists.revoked.next_update()
     }
 
-    /// True if old revocation lists are in use, because the files cannot be used.
+    /// True if the previous revocation lists are still in use, because the current files failed to load.
     pub fn has_unusable_lists(&self) -> bool {
         self.has_unusable_lists.load(Relaxed)
     }
@@ -176,7 +178,8 @@ impl Tls {
         self.current.load().stores.settings.config().client_auth != ClientAuth::None
     }
 
-    /// True if there are revocation lists, and `config` has been replaced.
+    /// True if a certificate that was accepted under `config` may have been revoked since: there are
+    /// revocation lists, and `config` is no longer the current configuration.
     pub(crate) fn may_have_revoked_since(&self, config: &Arc<ServerConfig>) -> bool {
         let now = self.current.load();
         !now.lists.revoked.is_empty()
@@ -218,7 +221,8 @@ impl Tls {
     }
 }
 
-/// Returns the cause of a failed handshake. rustls would wrap our own causes in the names of its types.
+/// Describes why a handshake failed. Unwraps our own verification errors, which rustls would print inside the
+/// names of its types.
 pub(crate) fn cause(error: &std::io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(why))) => {
@@ -238,7 +242,8 @@ impl Current {
 
 impl Stores {
     fn read(listener: &str, config: TlsConfig) -> Result<Arc<Self>, SettingsError> {
-        // The state is read before the contents. So a change between the two is noticed later.
+        // Read the file metadata before the contents, so that the next update notices a change between the
+        // two reads.
         let files = Self::states(&config);
         let settings = Settings::read(listener, config, &read_file)?;
         let rules = PrincipalRules::parse(&settings.config().principal_rules)
@@ -257,7 +262,7 @@ impl Lists {
         Ok(Arc::new(Self { files, revoked: Arc::new(stores.settings.read_lists(config, &read_file)?) }))
     }
 
-    /// Logs the lists. Warns about CAs that are trusted, or had a list in `old`, and have none now.
+    /// Logs the revocation lists. Warns about each CA without a list that is trusted or had a list in `old`.
     fn log(&self, listener: &str, stores: &Stores, old: &Self) {
         if self.revoked.is_empty() {
             return;
@@ -276,7 +281,8 @@ impl Lists {
     }
 }
 
-/// Refuses certificates with other names, because clients may refuse them too.
+/// Rejects new certificates whose distinguished name or subject alternative names do not match the old ones,
+/// unless the settings allow that, because clients may reject them too.
 fn compare(
     old: &[Option<CertificateNames>],
     new: &[Option<CertificateNames>],

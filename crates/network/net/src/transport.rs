@@ -1,7 +1,7 @@
-//! Reads and writes the bytes of one connection, including file ranges.
+//! Socket I/O for one connection, including responses that contain file ranges.
 //!
-//! The kernel sends file ranges without a copy. With TLS, the ranges are read into pooled buffers and
-//! encrypted there.
+//! On a plaintext connection, large file ranges are sent zero-copy with `sendfile`. With TLS, the ranges are
+//! read into pooled buffers and encrypted there.
 
 use std::{fs::File, io, io::IoSlice, sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ mod threshold;
 
 pub(crate) use option::{set_option, unacknowledged_bytes};
 
-/// Interval for checking the free memory while a peer does not read.
+/// How often a write that is blocked on a slow peer checks whether other connections are waiting for memory.
 const UNREAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Limits for a peer that does not read its responses.
@@ -40,7 +40,7 @@ pub(crate) struct WriteLimits<'a> {
     pub(crate) idle: Duration,
     /// Longest time without progress while other connections wait for memory.
     pub(crate) scarce: Duration,
-    /// The memory that may be low.
+    /// The request memory that other connections may be waiting for.
     pub(crate) memory: &'a Memory,
 }
 
@@ -51,17 +51,19 @@ pub(crate) struct Transport {
     encrypted: Option<Box<Encrypted>>,
 }
 
-/// Maximum length in bytes of file ranges that are read into memory and sent with the bytes around them. This
-/// takes one system call instead of three.
+/// File ranges up to this length in bytes are read into memory and sent together with the surrounding bytes,
+/// which takes one write instead of three.
 const INLINE_FILE: usize = 16 << 10;
-/// Maximum bytes of such ranges that a connection has in memory. Further ones are read when these are sent.
+/// Maximum total size in bytes of the short ranges that a connection holds in memory. Further ranges are read
+/// once these have been sent.
 const INLINE_MAX: usize = 128 << 10;
 /// Maximum bytes per `sendfile`. With a fast reader, one call would otherwise send a whole response.
 const SENDFILE_MAX: usize = 4 << 20;
-/// Distance from the end of a long range, in bytes, at which the page cache is tested. Reads fill the cache
-/// from the start on. The very last page says little, because appends keep it cached.
+/// To find out whether a long range is in the page cache, the byte at this distance from its end is probed.
+/// The probe is near the end because reads fill the cache from the start, but not on the very last page,
+/// which appends keep cached anyway.
 const PROBED_BEFORE_END: u64 = 8 << 10;
-/// Maximum number of pieces per system call.
+/// Maximum number of buffers per vectored write.
 const IOVECS: usize = 64;
 
 impl Transport {
@@ -80,7 +82,8 @@ impl Transport {
         self.stream.peer_addr().ok()
     }
 
-    /// Ends the connection with a TCP reset. If the kernel refuses that, the connection is closed in order.
+    /// Aborts the connection with a TCP reset. If `SO_LINGER` cannot be set, the connection is closed
+    /// gracefully.
     pub(crate) fn reset(self) {
         let _ = rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO));
     }
@@ -103,7 +106,8 @@ impl Transport {
         }
     }
 
-    /// Returns the number of received bytes that wait in the kernel, or are decrypted already.
+    /// Returns the number of received bytes that have not been read yet, whether in the kernel or already
+    /// decrypted.
     pub(crate) fn unread(&self) -> usize {
         let ready = self.encrypted.as_ref().map_or(0, |encrypted| encrypted.ready());
         let bytes = rustix::io::ioctl_fionread(&self.stream).unwrap_or(0) + ready as u64;
@@ -120,7 +124,8 @@ impl Transport {
 
     /// Waits until [`has_left`](Self::has_left) is true. Unread bytes do not end the wait.
     pub(crate) async fn left(&self) {
-        // The socket is not registered for urgent data. So only its end satisfies this interest.
+        // The socket is not registered for urgent data, so only the close of the connection satisfies this
+        // interest.
         self.stream.ready(Interest::PRIORITY).await.ok();
     }
 
@@ -138,7 +143,7 @@ impl Transport {
             }
             let quiet = began.elapsed();
             if quiet >= limits.idle || (quiet >= limits.scarce && limits.memory.has_waiters()) {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read its answers"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer does not read its responses"));
             }
         }
     }
@@ -149,8 +154,8 @@ impl Transport {
         if let Some(encrypted) = &self.encrypted {
             return self.write_encrypted(encrypted, &mut parts, limits).await;
         }
-        // Send file ranges in the same packets as the bytes around them. Every further packet would wake the
-        // peer.
+        // Cork the socket, so that file ranges share packets with the surrounding bytes. Each additional
+        // packet would wake the peer.
         let corked = parts.len() > 1 && parts.iter().any(is_long_range);
         if corked {
             sockopt::set_tcp_cork(&self.stream, true)?;
@@ -248,15 +253,17 @@ impl Transport {
 
 /// Reads the bytes that have arrived. Returns 0 at the end of the connection.
 ///
-/// If they do not fill `buf`, the kernel has no more. [`TcpStream::readable`] then waits for new ones. This
-/// saves a system call per request, which would only find out that nothing is left.
+/// A read that does not fill `buf` has drained the socket, so its readiness is cleared and
+/// [`TcpStream::readable`] waits for new bytes. This saves one system call per request, which would only
+/// return `WouldBlock`.
 fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
     let mut count = 0;
     let size = buf.len();
     let read = stream.try_io(Interest::READABLE, || {
         count = rustix::io::read(stream, &mut *buf)?;
         let is_drained = (1..size).contains(&count);
-        // This error makes tokio wait for new bytes. The end of the connection stays known.
+        // Returning `WouldBlock` makes Tokio clear the readiness. It still remembers if the peer has closed
+        // the connection.
         if is_drained { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
     });
     match read {
@@ -265,12 +272,13 @@ fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
     }
 }
 
-/// True if the part is a file range that is sent without a copy.
+/// True if the part is a file range that is sent with `sendfile`.
 fn is_long_range(part: &Part) -> bool {
     matches!(part, Part::File { len, .. } if *len > INLINE_FILE)
 }
 
-/// Reads the short file ranges among the first parts. Returns the number of parts for one write.
+/// Reads the short file ranges among the leading parts into memory. Returns how many parts can be sent in one
+/// vectored write.
 fn read_short_ranges(parts: &mut [Part]) -> io::Result<usize> {
     let mut count = 0;
     let mut read = 0;

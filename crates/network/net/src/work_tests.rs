@@ -1,4 +1,4 @@
-//! Long requests: their threads, their order, and the memory of their responses.
+//! Long requests: scheduling, ordering, and the memory budget for their responses.
 
 use tokio::time::{sleep, timeout};
 

@@ -1,7 +1,7 @@
-//! Connections whose tasks are inside a write to a disk (docs/adr/0027).
+//! Tracks which connections are in the middle of a disk write (docs/adr/0027).
 //!
-//! If the disk hangs, such a task can send no response. Another thread then closes the connection, so that
-//! the client repeats its requests at once.
+//! If the disk hangs, the task of such a connection is blocked and cannot send a response. Another thread
+//! then closes the connection, so that the client retries its requests immediately.
 
 use std::sync::{Arc, Weak};
 
@@ -17,7 +17,8 @@ struct Write {
 
 type Slot = Mutex<Option<Write>>;
 
-/// The slots of all threads that have written. Each thread has its own, so that writes share no lock.
+/// One slot for each thread that has written. The slots are per thread, so that writes do not contend for a
+/// lock.
 static SLOTS: Mutex<Vec<Weak<Slot>>> = Mutex::new(Vec::new());
 
 thread_local! {
@@ -54,7 +55,7 @@ pub fn writing_to<R>(disk: usize, work: impl FnOnce() -> R) -> R {
 pub fn disconnect(disk: usize) {
     for slot in SLOTS.lock().iter().filter_map(Weak::upgrade) {
         if let Some(write) = slot.lock().take_if(|write| write.disk == disk) {
-            // Fails if the client has left already.
+            // This fails if the client has already disconnected.
             let _ = shutdown(&write.socket, Shutdown::Both);
         }
     }

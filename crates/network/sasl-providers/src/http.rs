@@ -1,6 +1,6 @@
-//! Requests to identity providers. Each has its own connection, because they are rare.
+//! The HTTP client for identity providers. Requests are rare, so each one opens its own connection.
 //!
-//! The console asks an outside schema registry with the same client.
+//! The console uses the same client to query an external schema registry.
 
 use std::error::Error;
 
@@ -12,21 +12,21 @@ use rustls::{ClientConfig, RootCertStore, crypto::ring};
 
 /// Maximum size of a response in bytes. A longer one is refused.
 const MAX_BYTES: usize = 1 << 20;
-/// Maximum number of characters of a failed response in an error.
+/// Maximum number of characters of an error response that are quoted in the error message.
 const SHOWN: usize = 200;
 
 /// Content of a POST request.
 pub(crate) struct Form<'a> {
     /// Value of the header `Authorization`.
     pub(crate) authorization: &'a str,
-    /// Names and values in URL encoding.
+    /// The URL-encoded form fields.
     pub(crate) body: &'a str,
 }
 
-/// Gets a document, or sends a form and returns the answer.
+/// Sends a GET request, or a POST request if there is a `form`, and returns the response body.
 ///
 /// # Errors
-/// A message for the log: the server cannot be reached or trusted, or does not answer with success.
+/// A message for the log: the server is unreachable or untrusted, or responds with an error status.
 pub(crate) async fn request(
     address: &WebAddress,
     tls: &TlsConfig,
@@ -47,7 +47,7 @@ pub(crate) async fn request(
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(describe)? {
         if body.len() + chunk.len() > MAX_BYTES {
-            return Err(format!("the answer has more than {MAX_BYTES} bytes"));
+            return Err(format!("the response has more than {MAX_BYTES} bytes"));
         }
         body.extend_from_slice(&chunk);
     }
@@ -55,11 +55,11 @@ pub(crate) async fn request(
     match (response.status().as_u16(), location) {
         (200 | 201, _) => Ok(body),
         (300..400, Some(location)) => {
-            Err(format!("the document has moved to {}. Set this URL", Location::without_password(location)))
+            Err(format!("the resource has moved to {}. Set this URL", Location::without_password(location)))
         }
         (status, _) => {
             let text: String = String::from_utf8_lossy(&body).chars().take(SHOWN).collect();
-            Err(format!("it answered with status {status}: {}", text.escape_debug()))
+            Err(format!("it responded with status {status}: {}", text.escape_debug()))
         }
     }
 }
@@ -81,7 +81,8 @@ pub async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Cli
         Some(tls) => Settings::read("identity provider", tls, &read_file)
             .and_then(|own| own.provider_client())
             .map_err(|error| error.to_string()),
-        // The library would read the system's certificates, although the request needs none.
+        // Without this empty configuration, reqwest would load the system's root certificates, although a
+        // plain HTTP request needs none.
         None => ClientConfig::builder_with_provider(ring::default_provider().into())
             .with_safe_default_protocol_versions()
             .map(|builder| builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
@@ -101,7 +102,7 @@ pub async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Cli
         .map_err(describe)
 }
 
-/// Returns the first cause of an error. The others only repeat the URL.
+/// Describes an error by its root cause, because the outer errors only repeat the URL.
 pub fn describe(error: reqwest::Error) -> String {
     let causes = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source());
     let cause = causes.last().map(ToString::to_string).unwrap_or_default();
@@ -109,7 +110,7 @@ pub fn describe(error: reqwest::Error) -> String {
         (true, true) => "cannot connect in time".into(),
         (true, false) => format!("cannot connect: {cause}"),
         (false, true) => "it does not answer in time".into(),
-        (false, false) => format!("the exchange has failed: {cause}"),
+        (false, false) => format!("the request failed: {cause}"),
     }
 }
 
@@ -132,7 +133,7 @@ mod tests {
         for (answer, words) in [
             ("HTTP/1.1 302 Found\r\nLocation: http://a:b@c/\r\n\r\n", "moved to http://[hidden]@c/"),
             ("HTTP/1.1 401 No\r\n\r\nwho?\n", "status 401: who?\\n"),
-            ("SSH-2.0-x\r\n", "the exchange has failed"),
+            ("SSH-2.0-x\r\n", "the request failed"),
             (&long, "more than 1048576 bytes"),
         ] {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -150,7 +151,7 @@ mod tests {
         }
     }
 
-    /// Requests a document from a server whose certificate the CA of the tests has signed.
+    /// Sends a request to a server whose certificate is signed by the test CA.
     async fn request_with_tls(certificate: &str, trusted: &str) -> Result<Vec<u8>, String> {
         let store = |name: &str| KeyStoreConfig {
             format: "PEM".into(),

@@ -1,8 +1,8 @@
 //! Kerberos tickets for GSSAPI. The system's library does the cryptography, and talks to the Kerberos servers
 //! (`docs/adr/0021-kerberos-library.md`).
 //!
-//! As with every program that uses this library, the variables `KRB5_CONFIG`, `KRB5_KTNAME` and `KRB5CCNAME`
-//! name its files. They count if the login module has no keytab.
+//! If the login module does not configure a keytab, the library finds its files through the usual environment
+//! variables `KRB5_CONFIG`, `KRB5_KTNAME` and `KRB5CCNAME`.
 
 mod library;
 
@@ -12,10 +12,10 @@ use ottla_security_core::sasl::{Kerberos, SecurityContext};
 pub use library::use_config_file;
 use library::{Context, Credential, Library, NameType};
 
-/// Returns the system's Kerberos library. Loads it with the first call.
+/// Returns the system's Kerberos library, which is loaded on the first call.
 ///
 /// # Errors
-/// The library is missing. The message names the package.
+/// The library is not installed. The message names the package to install.
 pub fn library() -> Result<&'static dyn Kerberos, String> {
     Library::load().map(|library| library as &dyn Kerberos)
 }
@@ -27,13 +27,13 @@ impl Kerberos for Library {
     }
 }
 
-/// Begins an exchange with the service of a node.
+/// Creates the client-side security context for authenticating to the Kafka service on `host`.
 ///
 /// # Errors
 /// A message for the log. The library is missing, or this process has no ticket and no keytab.
 pub(crate) fn connect(login: &KerberosLogin, host: &str) -> Result<Box<dyn SecurityContext>, String> {
     let KerberosIdentity { keytab, principal } = &login.identity;
-    // The library gets tickets with the keytab, and keeps them in the memory of this process.
+    // The library uses the keytab to obtain tickets, and caches them in the memory of this process.
     let tickets = format!("MEMORY:ottla {}", principal.as_deref().unwrap_or_default());
     let store = keytab.iter().flat_map(|path| [("client_keytab", path.clone()), ("ccache", tickets.clone())]);
     let credential = credential(&login.identity, true, &store.collect::<Vec<_>>())?;
@@ -66,7 +66,7 @@ mod tests {
         assert!(thread.join().expect("it ends").is_err());
     }
 
-    /// Systems without the library are possible. Then the error must name the package.
+    /// The library may not be installed, in which case the error must name its package.
     #[test]
     fn explains_missing_libraries_and_keytabs() {
         let identity = KerberosIdentity { keytab: Some("/none".into()), principal: Some("kafka/a@B".into()) };

@@ -1,7 +1,7 @@
 //! The parts of SASL that need other systems: Kerberos, and identity providers for OAuth.
 //!
-//! [`kerberos`] and [`signing_keys`] serve the logins of clients. [`SystemCredentials`] serves this process's
-//! own logins at other nodes. `ottla-security-core` has the messages and rules of SASL.
+//! [`kerberos`] and [`signing_keys`] are used to authenticate clients, and [`SystemCredentials`] to
+//! authenticate this process to other nodes. The SASL messages and rules are in `ottla-security-core`.
 
 pub mod http;
 pub mod kerberos;
@@ -25,7 +25,7 @@ pub struct SystemCredentials {
 }
 
 impl SystemCredentials {
-    /// Creates the source for one login. It keeps the last token of that login.
+    /// Creates the credential source for one SASL configuration, whose most recent token it caches.
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self { clock, tokens: Tokens::default() })
     }

@@ -10,7 +10,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use crate::http::{self, Form};
 
-/// Reads the keys that sign the tokens of clients.
+/// Loads the keys (JWKS) with which the signatures of client tokens are verified.
 ///
 /// # Errors
 /// A message for the log.
@@ -35,8 +35,8 @@ async fn file(path: &str) -> Result<Vec<u8>, String> {
 /// The tokens with which this node authenticates to others.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens {
-    /// An identity provider, and the result of the last request to it. The lock is held during a request, so
-    /// that only one is made.
+    /// The identity provider, and the result of the last request to it. The lock is held during a request, so
+    /// that concurrent callers do not each send one.
     last: Mutex<(Option<Box<TokenProvider>>, Last)>,
 }
 
@@ -44,9 +44,9 @@ pub(crate) struct Tokens {
 enum Last {
     #[default]
     None,
-    /// A token, and the time from which a new one is needed.
+    /// A token, and the time at which it must be refreshed.
     Token(String, Millis),
-    /// The reason, the time of the failure, and the number of failures in a row before it.
+    /// The error message, the time of the failure, and the number of consecutive failures before it.
     Failed(String, Instant, u32),
 }
 
@@ -58,7 +58,7 @@ impl std::fmt::Debug for Last {
 }
 
 impl Tokens {
-    /// Returns a valid token. `random` varies the time at which a new token is replaced.
+    /// Returns a valid token. `random` adds jitter to the refresh time of a new token.
     ///
     /// # Errors
     /// A message for the log.
@@ -111,7 +111,7 @@ impl Tokens {
     }
 }
 
-/// Requests a token for the credentials of this client.
+/// Requests a token with the client credentials grant.
 async fn fetch(provider: &TokenProvider) -> Result<String, String> {
     let id = provider.client_id.clone();
     let secret = provider.client_secret.0.clone();
@@ -148,7 +148,8 @@ mod tests {
 
     use super::*;
 
-    /// Starts a server that gives each connection the next answer. Returns its address, and the requests.
+    /// Starts a server that sends the next of `answers` on each connection. Returns its address, and the
+    /// requests that it receives.
     async fn serve(answers: Vec<String>) -> (WebAddress, mpsc::Receiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
@@ -219,7 +220,7 @@ mod tests {
         let source = source(address);
         for _ in 0..2 {
             let why = tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
-            assert!(why.ends_with("has issued no token: it answered with status 401: wrong"), "{why}");
+            assert!(why.ends_with("has issued no token: it responded with status 401: wrong"), "{why}");
         }
     }
 

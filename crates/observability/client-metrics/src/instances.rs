@@ -12,8 +12,8 @@ use crate::{
     subscriptions::{Client, Subscriptions, Wanted},
 };
 
-/// Maximum number of clients. Beyond it, the client that was idle longest is forgotten. Its next request is
-/// then accepted as if the client were new.
+/// Maximum number of clients. Beyond it, the least recently active client is evicted, and its next request is
+/// accepted as if the client were new.
 const MAX_INSTANCES: usize = 16_384;
 /// Shortest time in milliseconds until an idle client is forgotten. It is at least three push intervals.
 const EXPIRY_MS: i64 = 60_000;
@@ -62,7 +62,8 @@ impl Instances {
     ) -> Result<(Uuid, Wanted), ErrorCode> {
         let id = if id.is_nil() { self.new_id() } else { id };
         let instance = self.instance(id, client, configs, now);
-        // After these errors, the client must ask at once.
+        // After these errors, the client must request its subscription again immediately, so it is not
+        // throttled.
         let must_ask = [ErrorCode::UNKNOWN_SUBSCRIPTION_ID, ErrorCode::UNSUPPORTED_COMPRESSION_TYPE]
             .contains(&instance.last_error);
         if instance.interval_is_over(now) {

@@ -1,7 +1,7 @@
 //! Metrics that clients push to the broker (KIP-714).
 //!
-//! Operators create client metrics subscriptions. Clients ask for the metrics that the subscriptions want
-//! from them, and push these metrics in regular intervals.
+//! Operators create client metrics subscriptions. Each client asks the broker which metrics the matching
+//! subscriptions request, and then pushes those metrics at regular intervals.
 //!
 //! | Module | Task |
 //! |---|---|
@@ -96,11 +96,11 @@ impl Telemetry {
     /// Keeps the metrics of a push.
     ///
     /// # Errors
-    /// - `INVALID_REQUEST`: the id is reserved, or the client has sent its last push before.
+    /// - `INVALID_REQUEST`: the id is reserved, or the client has already sent its terminating push.
     /// - `THROTTLING_QUOTA_EXCEEDED`: the interval is not over.
     /// - `UNKNOWN_SUBSCRIPTION_ID`: the subscriptions have changed.
     /// - `UNSUPPORTED_COMPRESSION_TYPE`, `TELEMETRY_TOO_LARGE`
-    /// - `INVALID_RECORD`: the metrics cannot be decompressed or decoded. The client then stops to push
+    /// - `INVALID_RECORD`: the metrics cannot be decompressed or decoded. The client then stops pushing
     ///   metrics.
     pub fn push(
         &self,
@@ -131,8 +131,8 @@ impl Telemetry {
     ) -> Result<(), ErrorCode> {
         let codec = codec(push.compression).ok_or(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE)?;
         let bytes = decompress(codec, push.metrics, self.max_bytes).map_err(|_| ErrorCode::INVALID_RECORD)?;
-        // Decoding under the lock limits the memory. Empty attributes grow by a factor of 44:
-        // from 2 to 88 bytes.
+        // Decode under the lock, so that only one decoded push is in memory at a time. Decoding can expand a
+        // push by a factor of 44, because an empty attribute grows from 2 to 88 bytes.
         let mut pushed = self.pushed.lock();
         let data = otlp::MetricsData::decode(&bytes[..]).map_err(|_| ErrorCode::INVALID_RECORD)?;
         pushed.add(instance, client, data, pushed::expiry(interval_ms, push.terminating, now), now);

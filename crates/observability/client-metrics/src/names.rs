@@ -14,7 +14,8 @@ const KAFKA: &str = "org.apache.kafka.";
 
 /// Converts the name of a metric, for example to `org_apache_kafka_consumer_connection_creation_total`.
 ///
-/// Other names get the prefix `client_`. So no client can imitate a metric of the broker.
+/// Names outside Kafka's namespace get the prefix `client_`, so that no client can imitate a metric of the
+/// broker.
 pub(crate) fn metric(name: &str, is_counter: bool) -> String {
     let mut converted = if name.starts_with(KAFKA) { String::new() } else { "client_".to_owned() };
     converted.extend(name.chars().map(valid));
@@ -24,7 +25,8 @@ pub(crate) fn metric(name: &str, is_counter: bool) -> String {
     converted
 }
 
-/// Converts attributes to labels. Leaves out those of [`OWN`], and all but the last of equal names.
+/// Converts attributes to labels. Omits those in [`OWN`], and keeps only the last of several with the same
+/// name.
 pub(crate) fn labels(attributes: &[KeyValue]) -> Labels {
     let named: BTreeMap<_, _> = attributes.iter().map(|one| (label(&one.key), one)).collect();
     let others = named.iter().filter(|(name, _)| !OWN.contains(&name.as_str()));

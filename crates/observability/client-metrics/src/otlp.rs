@@ -1,7 +1,7 @@
 //! The messages of OpenTelemetry that clients push: `MetricsData` of `opentelemetry/proto/metrics/v1`.
 //!
-//! Only fields that are shown are declared. The decoder skips all others, such as histograms, which Kafka's
-//! clients do not send.
+//! Only the fields that the broker exports are declared. The decoder skips all others, such as histograms,
+//! which Kafka's clients do not send.
 
 use prost::Message;
 
@@ -98,7 +98,7 @@ impl NumberDataPoint {
 }
 
 impl KeyValue {
-    /// Returns an attribute with a text.
+    /// Creates an attribute with a string value.
     pub(crate) fn new(key: &str, value: &str) -> Self {
         let value = AnyValue { string_value: Some(value.to_owned()), ..AnyValue::default() };
         Self { key: key.to_owned(), value: Some(value) }

@@ -16,25 +16,25 @@ use crate::{
     subscriptions::Client,
 };
 
-/// Maximum size in bytes of one client's metrics, in memory and on the page. Further metrics of the client
-/// are ignored.
+/// Maximum size in bytes of one client's metrics, both in memory and on the metrics page. Further metrics of
+/// the client are ignored.
 const MAX_CLIENT: usize = 1 << 20;
-/// Maximum size in bytes of all clients' metrics, in memory and on the page. Beyond it, the client that was
-/// idle longest is forgotten.
+/// Maximum size in bytes of all clients' metrics, both in memory and on the metrics page. Beyond it, the
+/// least recently active client is evicted.
 const MAX_TOTAL: usize = 64 << 20;
-/// Estimated memory in bytes of a client, a metric or a sample, besides its texts.
+/// Estimated memory in bytes of a client, a metric or a sample, not counting its strings.
 const OVERHEAD: usize = 100;
 /// Shortest time in milliseconds until the metrics of an idle client expire. It is at least three push
 /// intervals.
 const EXPIRY_MS: i64 = 60_000;
-/// Time in milliseconds until the metrics of a closed client expire. Prometheus reads them at least once in
-/// this time.
+/// Time in milliseconds until the metrics of a terminated client expire. It is long enough for Prometheus to
+/// scrape them at least once.
 const LAST_EXPIRY_MS: i64 = 120_000;
-/// Maximum number of facts that a client can tell about itself. Further ones are ignored.
+/// Maximum number of resource attributes with which a client can describe itself. Further ones are ignored.
 const MAX_ATTRIBUTES: usize = 32;
 /// Maximum length of a metric's name in bytes. Metrics with longer names are ignored.
 const MAX_NAME: usize = 256;
-/// Number of pushes without a sample after which the sample is removed.
+/// A sample is removed after it has been missing from this many pushes.
 const MISSED: u64 = 3;
 
 /// The metrics of all clients.
@@ -49,7 +49,7 @@ pub(crate) struct Pushed {
 pub struct ClientMetrics {
     /// Labels of each sample: the client's instance id and its client id.
     pub labels: Labels,
-    /// More facts about the client, such as its software, address, group and rack.
+    /// Further attributes of the client, such as its software, address, group and rack.
     pub about: Labels,
     /// Metrics by their names in Prometheus.
     pub metrics: BTreeMap<String, Metric>,
@@ -126,7 +126,8 @@ impl ClientMetrics {
             .with(names::OWN[0], show_id(id))
             .with(names::OWN[1], client.id.unwrap_or_default());
         if self.labels != labels {
-            // Another client id makes other time series. It can also be longer, and so exceed the limit.
+            // A different client id starts different time series. It can also be longer, which could make the
+            // existing samples exceed the size limit.
             self.metrics.clear();
             self.labels = labels;
         }
@@ -153,7 +154,7 @@ impl ClientMetrics {
         });
     }
 
-    /// Records the values of a metric. Adds up changes, because Prometheus needs totals.
+    /// Records the values of a metric. Deltas are accumulated, because Prometheus needs totals.
     fn record(&mut self, name: String, is_counter: bool, is_delta: bool, points: &[NumberDataPoint]) {
         // A push can have hundreds of thousands of points, so the metric is looked up only once.
         let mut metric = self.metrics.remove(&name).unwrap_or_default();
@@ -191,7 +192,8 @@ impl ClientMetrics {
     }
 }
 
-/// Returns the facts about a client. Those that the broker knows count more than the client's own attributes.
+/// Returns the attributes of a client as labels. Those that the broker knows override the ones that the
+/// client has sent.
 fn about(client: &Client<'_>, mut attributes: Vec<KeyValue>) -> Labels {
     let known = [
         ("client_software_name", client.software.0),

@@ -1,4 +1,4 @@
-//! Clients in the order of their last use, so that the longest idle one can be removed.
+//! A map of clients in LRU order, so that the least recently active one can be evicted.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,7 +26,7 @@ impl<T> Recent<T> {
         self.by_id.contains_key(&id)
     }
 
-    /// Returns the value of a client, without a change of the order.
+    /// Returns the value of a client without changing the order.
     pub(crate) fn get_mut(&mut self, id: Uuid) -> Option<&mut T> {
         self.by_id.get_mut(&id).map(|(_, value)| value)
     }
@@ -38,7 +38,7 @@ impl<T> Recent<T> {
         Some(value)
     }
 
-    /// Adds a client as the last one in the order. The client must not be there.
+    /// Adds a client as the most recently active one. The client must not be present yet.
     pub(crate) fn insert(&mut self, id: Uuid, value: T) -> &mut T {
         let place = self.next;
         self.next += 1;
@@ -46,7 +46,7 @@ impl<T> Recent<T> {
         &mut self.by_id.entry(id).insert_entry((place, value)).into_mut().1
     }
 
-    /// Removes the client that was idle longest.
+    /// Removes the least recently active client.
     pub(crate) fn remove_oldest(&mut self) -> Option<T> {
         let (_, id) = self.order.pop_first()?;
         self.by_id.remove(&id).map(|(_, value)| value)

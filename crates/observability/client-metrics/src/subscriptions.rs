@@ -108,8 +108,8 @@ impl Subscriptions {
     }
 }
 
-/// Computes the id of a client's subscriptions as Kafka does. So a client can continue at a broker of the
-/// other kind.
+/// Computes the id of a client's subscriptions as Kafka does, so that a client can move between Kafka and
+/// Ottla brokers.
 fn subscription_id(metrics: &[Arc<str>], interval_ms: i32, instance: Uuid) -> i32 {
     let text = format!("[{}]{interval_ms}", metrics.join(", "));
     let (high, low) = instance.as_u64_pair();
@@ -117,9 +117,10 @@ fn subscription_id(metrics: &[Arc<str>], interval_ms: i32, instance: Uuid) -> i3
     (crc32c::crc32c(text.as_bytes()) ^ (mixed >> 32) as u32 ^ mixed as u32) as i32
 }
 
-/// Sorts as Java's `HashSet` does after these texts were added. The subscription id depends on this order.
+/// Sorts the strings into the iteration order of a Java `HashSet` to which they were added. The subscription
+/// id depends on this order.
 fn sort_as_java(texts: &mut [Arc<str>]) {
-    // A table has at least 16 places, and doubles when it is full to three quarters.
+    // The hash table has at least 16 buckets, and doubles when it is more than three quarters full.
     let mut places = 16;
     while texts.len() * 4 > places * 3 {
         places *= 2;

@@ -10,7 +10,7 @@ use crate::{
     text::count,
 };
 
-/// Use of a disk from which it is a problem.
+/// Fraction of a disk in use from which a warning is reported.
 const NEARLY_FULL: f64 = 0.95;
 
 /// The state of a broker.
@@ -29,7 +29,7 @@ pub enum BrokerState {
 }
 
 impl BrokerState {
-    /// Judges a broker.
+    /// Determines the state of a broker.
     #[must_use]
     pub fn of(facts: &Facts, id: NodeId) -> Self {
         let is_cordoned = |disks: &[Disk]| {
@@ -44,13 +44,13 @@ impl BrokerState {
         }
     }
 
-    /// Returns the word for tables.
+    /// Returns the label that tables show.
     #[must_use]
     pub fn name(self) -> &'static str {
         ["running", "cordoned", "no answer", "fenced", "down"][self as usize]
     }
 
-    /// Returns the weight of the state.
+    /// Returns the severity of the state.
     #[must_use]
     pub fn severity(self) -> Severity {
         match self {
@@ -74,7 +74,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
         let disks = report.disks.iter().filter_map(|disk| disk_finding(*id, disk));
         found.extend(disks.filter(|finding| finding.is_problem() || !is_cordoned));
     }
-    // A node that is down has its finding already.
+    // Skip network failures that a node being down could explain, because such a node already has a finding.
     let faults = network::findings(&facts.network).into_iter().filter(|fault| !fault.may_be_down);
     found.extend(faults.map(|fault| Finding::new(Warning, "network", fault.fact).remedy(fault.remedy)));
     let lacks_disks = facts.reports.values().any(|report| report.denied & part::DISKS != 0);
@@ -159,9 +159,9 @@ fn of_broker(facts: &Facts, id: NodeId) -> Option<Finding> {
                 .remedy("Start it. If it is gone for good, unregister it.")
                 .step(Step::Unregister(id))
         }
-        (BrokerState::Down, _) if !can_drain(facts, id) => found("is down or cut off")
+        (BrokerState::Down, _) if !can_drain(facts, id) => found("is down or isolated")
             .remedy("Check its process, its log and its network. If it is gone for good, replace it."),
-        (BrokerState::Down, _) => found("is down or cut off")
+        (BrokerState::Down, _) => found("is down or isolated")
             .remedy("Check its process, its log and its network. If it is gone for good, drain it.")
             .step(Step::Drain(id)),
     })
@@ -173,14 +173,14 @@ fn can_drain(facts: &Facts, id: NodeId) -> bool {
     facts.layout.iter().flat_map(|layout| &layout.states).all(|topic| topic.replicas <= others)
 }
 
-/// Returns the worst finding on a log dir of a broker.
+/// Returns the worst finding on a log directory of a broker.
 #[must_use]
 pub fn disk_finding(broker: NodeId, disk: &Disk) -> Option<Finding> {
     let found = |severity, kind| {
         Finding::new(severity, kind, format!("Log directory {} of broker {broker}: {kind}.", disk.path))
     };
     Some(if disk.hangs {
-        found(Fault, "not answering").remedy("Check the disk. Its replicas return when it answers.")
+        found(Fault, "not answering").remedy("Check the disk. Its replicas recover when it responds.")
     } else if disk.is_offline {
         found(Fault, "failed").remedy("Replace the disk, and restart the broker.")
     } else if disk.is_full {

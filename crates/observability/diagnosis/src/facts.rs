@@ -6,26 +6,28 @@ use ottla_balancer_core::Quorum;
 use ottla_report::{Queue, Report, network::NodeView, progress::Log};
 use ottla_types::NodeId;
 
-/// The answers of a cluster to one user. They come from different nodes, so they may contradict each other.
+/// The information that was collected from a cluster with one user's permissions. It comes from different
+/// nodes, so it may be contradictory.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The registered brokers, sorted by id.
     pub brokers: Vec<Broker>,
     /// The reports of the brokers that have answered.
     pub reports: BTreeMap<NodeId, Report>,
-    /// The report of any broker with the states of all topics.
+    /// The report from any one broker that includes the states of all topics.
     pub layout: Option<Report>,
     /// The metadata quorum.
     pub controllers: Controllers,
-    /// The views of the nodes that have told theirs.
+    /// The network views of the nodes that have reported one.
     pub network: Vec<NodeView>,
-    /// The answers of leaders: by topic, and then by partition and offset.
+    /// The leaders' responses to probes, by topic and then by partition and offset.
     pub logs: HashMap<String, HashMap<(i32, i64), Log>>,
     /// Share partitions that no leader has loaded. They have only their stored start and lag.
     pub stored_queues: Vec<Queue>,
     /// Transactional ids by producer id.
     pub transactions: HashMap<i64, String>,
-    /// The records in each share group's topic for dead letters that it has neither sent again nor discarded.
+    /// For each share group, the number of records in its dead letter topic that it has neither resent nor
+    /// discarded.
     pub dead_letters: HashMap<String, i64>,
 }
 
@@ -38,11 +40,11 @@ pub struct Broker {
     pub rack: Option<String>,
     /// True if the controller has taken the broker out of service.
     pub is_fenced: bool,
-    /// True if the broker answers only Kafka's requests. Its report then has disks at most.
+    /// True if the broker supports only Kafka's APIs. Its report then contains at most its disks.
     pub is_foreign: bool,
 }
 
-/// The answer of the active controller.
+/// The result of asking the active controller for the state of the quorum.
 #[derive(Clone, Debug, Default)]
 pub enum Controllers {
     /// No active controller answers.

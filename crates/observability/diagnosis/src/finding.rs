@@ -2,18 +2,18 @@
 
 use ottla_types::{NodeId, TopicPartition};
 
-/// The weight of a finding, the worst first.
+/// The severity of a finding, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Something is out of service.
     Fault,
-    /// Something is late or in danger.
+    /// Something is lagging or at risk.
     Warning,
-    /// Facts are missing, so anything may be wrong.
+    /// Information is missing, so anything may be wrong.
     Unknown,
     /// The state may be intended, or ends by itself.
     Note,
-    /// All facts are known, and nothing is wrong.
+    /// All information is available, and nothing is wrong.
     Good,
 }
 
@@ -34,26 +34,26 @@ pub enum Step {
     Unregister(NodeId),
     /// Balances the cluster.
     Balance,
-    /// Looks at the partitions of a topic.
+    /// Inspects the partitions of a topic.
     Topic(String),
-    /// Looks at the record with this offset.
+    /// Inspects the record at this offset.
     Record(TopicPartition, i64),
-    /// Looks at the open transactions.
+    /// Inspects the open transactions.
     Transactions,
     /// Sends the dead letters of a group again.
     Resend(String),
 }
 
-/// A statement with its evidence and its remedy.
+/// One result of the diagnosis, with its evidence and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The weight.
+    /// How serious the finding is.
     pub severity: Severity,
     /// The name in docs/diagnosis.md, such as `stuck`. Lists show it, and scripts may depend on it.
     pub kind: &'static str,
-    /// The evidence, in whole sentences. It can have names that clients have chosen.
+    /// The evidence, in complete sentences. It can contain names that clients have chosen.
     pub fact: String,
-    /// The remedy, in whole sentences. Empty if there is nothing to do.
+    /// The remedy, in complete sentences. Empty if there is nothing to do.
     pub remedy: String,
     /// The next step.
     pub step: Option<Step>,

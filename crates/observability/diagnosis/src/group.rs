@@ -1,4 +1,5 @@
-//! Judges groups of all types. Each partition gets its causes, and each cause becomes one finding.
+//! Diagnoses groups of all types. It determines for each partition why the group is not keeping up, and then
+//! reports one finding per cause.
 
 mod cause;
 mod position;
@@ -18,7 +19,7 @@ use crate::{
     text::{count, duration, number},
 };
 
-/// A judged group.
+/// The diagnosis of one group.
 #[derive(Clone, Debug)]
 pub struct Group {
     /// Group id.
@@ -62,7 +63,7 @@ impl Group {
     }
 }
 
-/// An index of the groups in some facts.
+/// An index of the groups in [`Facts`].
 pub struct Groups<'a> {
     facts: &'a Facts,
     listed: BTreeMap<&'a str, &'a GroupLag>,
@@ -116,7 +117,7 @@ impl<'a> Groups<'a> {
         positions
     }
 
-    /// Judges a group.
+    /// Diagnoses a group.
     #[must_use]
     pub fn judge(&self, group: &'a GroupLag) -> Group {
         let positions = self.positions(group);
@@ -180,13 +181,14 @@ impl<'a> Groups<'a> {
         causes.into_iter().map(finding).collect()
     }
 
-    /// True if several queues write their dead letters to a topic.
+    /// True if several share groups write their dead letters to this topic.
     fn is_shared(&self, topic: &str) -> bool {
         let mut of_others = self.facts.reports.values().flat_map(|report| &report.other_letter_topics);
         self.writers.get(topic).is_some_and(|writers| writers.len() > 1) || of_others.any(|it| it == topic)
     }
 
-    /// Returns the queues whose waiting dead letters may all be those of other queues, each with its topic.
+    /// Returns the share groups for which it is unknown whether any of the pending dead letters are their
+    /// own, because other groups use the same dead letter topic. Each comes with that topic.
     #[must_use]
     pub fn with_unproven_letters(&self) -> Vec<(String, String)> {
         let unproven = |group: &'a GroupLag| {
@@ -213,7 +215,7 @@ impl<'a> Groups<'a> {
         };
         let letters = count(waiting, "dead letter");
         let (severity, fact) = if self.is_shared(topic) {
-            // A new leader has not counted the earlier dead letters.
+            // A count of 0 proves nothing, because a new leader has not counted the earlier dead letters.
             let has_own = positions.iter().any(|it| it.queue.is_some_and(|queue| queue.dead_letters > 0));
             let fact = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
             (if has_own { Warning } else { Unknown }, fact)
@@ -223,9 +225,10 @@ impl<'a> Groups<'a> {
         let finding = Finding::new(severity, "dead letters", fact)
             .remedy(match severity {
                 Unknown => {
-                    "None may be its own. Sending them again skips the others. Give each queue its own topic."
+                    "They may all belong to other queues. Sending them again skips those. Give each queue \
+                     its own topic."
                 }
-                _ => "Mend their cause. Then send them again, or discard them.",
+                _ => "Fix their cause. Then send them again, or discard them.",
             })
             .step(Step::Resend(group.id.clone()));
         (waiting > 0).then_some(finding)
@@ -256,7 +259,7 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
                 "rebalancing",
                 format!("The group is rebalancing: its state is {state}."),
             )
-            .remedy("If this lasts, look for members that restart, or poll too rarely."),
+            .remedy("If this persists, look for members that restart, or poll too rarely."),
         ),
     };
     let commits = (group.cannot_commit && group.members > 0).then(|| {
@@ -265,7 +268,7 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
             .remedy("Commits and joins fail. Start the brokers of the missing replicas.")
     });
     let assignment = group.lacks_assignment.then(|| {
-        Finding::new(Unknown, "groups unknown", "The coordinator has not told the group's partitions.")
+        Finding::new(Unknown, "groups unknown", "The coordinator has not reported the group's partitions.")
             .remedy("It is slow, or has too many offsets for one report. Open the group's own page.")
     });
     let hidden = group.hides_topics.then(|| cluster::hidden("some topics of the group", "these topics"));

@@ -1,4 +1,5 @@
-//! Judges a cluster, its groups and its queues. Pure: no I/O and no clock (ADR 0067).
+//! Diagnoses a cluster, its groups and its queues (share groups). This crate is pure: it has no I/O and no
+//! clock (ADR 0067).
 //!
 //! A driver collects [`Facts`], and [`Diagnosis::of`] returns the findings. The console and
 //! `ottla cluster status` only print them. docs/diagnosis.md lists all kinds.
@@ -21,20 +22,21 @@ pub use motion::{Motions, grows, is_left_unread};
 use ottla_types::SharedSort as _;
 pub use partitions::Placement;
 
-/// Milliseconds for which a record may wait before its group is behind. Kafka Connect commits each minute.
+/// Milliseconds for which a record may wait before its group counts as behind. It allows for Kafka Connect,
+/// which commits only once a minute.
 pub const PATIENCE_MS: i64 = 120_000;
 
-/// All findings. Each list has the worst first.
+/// All findings. Each list is sorted with the worst first.
 #[derive(Clone, Debug, Default)]
 pub struct Diagnosis {
-    /// Findings on nodes, disks and partitions, and on parts that are unknown.
+    /// Findings on nodes, disks and partitions, and on information that is missing.
     pub cluster: Vec<Finding>,
     /// The groups of all types.
     pub groups: Vec<Group>,
 }
 
 impl Diagnosis {
-    /// Judges everything.
+    /// Diagnoses the cluster and all groups.
     #[must_use]
     pub fn of(facts: &Facts) -> Self {
         let mut cluster = Self::of_service(facts).cluster;
@@ -44,7 +46,7 @@ impl Diagnosis {
         Self { cluster, groups }
     }
 
-    /// Judges whether all nodes, disks and replicas are in service. Ignores groups and racks.
+    /// Checks whether all nodes, disks and replicas are in service. Ignores groups and racks.
     #[must_use]
     pub fn of_service(facts: &Facts) -> Self {
         let mut cluster = cluster::findings(facts);
@@ -53,14 +55,15 @@ impl Diagnosis {
         Self { cluster, groups: Vec::new() }
     }
 
-    /// Judges only the groups. The findings on the cluster tell whether groups are missing.
+    /// Diagnoses only the groups. The findings on the cluster say whether groups may be missing.
     #[must_use]
     pub fn of_groups(facts: &Facts) -> Self {
         let all = Groups::of(facts);
         let mut groups: Vec<_> = all.listed().map(|listed| all.judge(listed)).collect();
         groups.shared_sort_by_key(|it| {
             let verdict = it.verdict();
-            // One offline partition harms many abandoned groups, which must not hide those in use.
+            // One offline partition affects many abandoned groups, so groups with members are listed before
+            // them.
             (
                 !verdict.is_problem(),
                 verdict.is_problem().then_some((it.members == 0, verdict.severity)),

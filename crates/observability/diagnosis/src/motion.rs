@@ -1,4 +1,4 @@
-//! Remembers when the offsets of groups last moved. This tells a stuck group from a slow one.
+//! Tracks when the offsets of groups last moved, which distinguishes a stuck group from a slow one.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -10,7 +10,8 @@ use ottla_report::progress::Motion;
 
 use crate::PATIENCE_MS;
 
-/// Maximum number of offsets that a broker watches, in about 4 MB. The motion of further ones is unknown.
+/// Maximum number of offsets that a broker tracks, which takes about 4 MB. For further offsets, the motion is
+/// unknown.
 const MAX_WATCHED: usize = 100_000;
 
 /// A group's id, a topic, and a partition.
@@ -20,11 +21,11 @@ type Key<'a> = (&'a str, &'a str, i32);
 #[derive(Default)]
 pub struct Motions(HashMap<u64, Seen>);
 
-/// An offset, with times in seconds.
+/// The last observed value of an offset. All times are in seconds.
 struct Seen {
     offset: i64,
     moved: Option<u32>,
-    /// The time from which the offset is unchanged and before the log's end.
+    /// The time since which the offset has been unchanged and behind the end of the log.
     waits_since: u32,
     sampled: u32,
 }
@@ -37,10 +38,11 @@ fn is_recent(seconds: u32, now: Duration) -> bool {
     (now.as_secs() as i64 - i64::from(seconds)) * 1000 < PATIENCE_MS
 }
 
-/// True if a lag keeps growing. `points` has seconds and records, oldest first.
+/// True if a lag keeps growing. `points` has pairs of a time in seconds and a lag in records, oldest first.
 ///
-/// Each commit lowers even a growing lag, so whole minutes count. The lowest lag of the last minute
-/// must exceed the lowest of the minute before, and all values of an earlier minute.
+/// Even a growing lag drops with each commit, so whole minutes are compared instead of single samples. The
+/// lowest lag of the last minute must exceed the lowest lag of the minute before, and also all values of an
+/// earlier minute.
 #[must_use]
 pub fn grows(points: &VecDeque<(u32, f32)>) -> bool {
     let Some(&(now, _)) = points.back() else { return false };
@@ -54,10 +56,12 @@ pub fn grows(points: &VecDeque<(u32, f32)>) -> bool {
         && [2, 10, 30].into_iter().any(|back| is_below(minute(back).reduce(f32::max)))
 }
 
-/// True if a lag has risen, and has not fallen lately. This also finds records that come rarely.
+/// True if a lag has risen and has not fallen recently. This also detects unread records in a topic with very
+/// little traffic.
 #[must_use]
 pub fn is_left_unread(points: &[(u32, f32)]) -> bool {
-    /// Longest time in seconds between the commits of a consumer that is no member, such as a job of Flink.
+    /// Maximum time in seconds between the commits of a consumer that is not a group member, such as a Flink
+    /// job.
     const COMMIT_SECONDS: u32 = 600;
     let Some(&(now, last)) = points.last() else { return false };
     let mut recent = points.windows(2).filter(|pair| now.saturating_sub(pair[1].0) < COMMIT_SECONDS);
@@ -65,7 +69,7 @@ pub fn is_left_unread(points: &[(u32, f32)]) -> bool {
 }
 
 impl Motions {
-    /// Notes a sample of an offset.
+    /// Records a sample of an offset.
     pub fn note(&mut self, key: Key<'_>, offset: i64, has_lag: bool, now: Duration) {
         let key = hash(key);
         if self.0.len() >= MAX_WATCHED && !self.0.contains_key(&key) {
@@ -88,7 +92,7 @@ impl Motions {
         self.0.retain(|_, seen| is_recent(seen.sampled, now));
     }
 
-    /// Returns the motion of an offset that has this value now.
+    /// Returns the motion of an offset whose current value is `offset`.
     #[must_use]
     pub fn of(&self, key: Key<'_>, offset: i64, now: Duration) -> Motion {
         match self.0.get(&hash(key)) {

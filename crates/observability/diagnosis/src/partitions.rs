@@ -1,4 +1,4 @@
-//! Findings on partitions: their replicas, their moves and their racks.
+//! Findings on partitions: their replicas, their reassignments and their racks.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,12 +13,13 @@ use crate::{
     text::{count, number},
 };
 
-/// The replicas of one partition. A broker applies this rule to its metadata, so that reports stay small.
+/// The replicas of one partition. Each broker evaluates the [`conditions`](Self::conditions) on its own
+/// metadata, so that reports stay small.
 #[derive(Clone, Copy, Debug)]
 pub struct Placement<'a> {
     /// True if a leader runs.
     pub has_leader: bool,
-    /// Number of replicas, without new ones of a move that still catch up.
+    /// Number of replicas, not counting those that a reassignment is adding and that are still catching up.
     pub replicas: usize,
     /// Number of in-sync replicas that run.
     pub in_sync: usize,
@@ -29,7 +30,8 @@ pub struct Placement<'a> {
 }
 
 impl Placement<'_> {
-    /// Returns all that is unusual. Asks for `min.insync.replicas` only if it matters.
+    /// Returns the abnormal conditions of the partition. `minimum` returns `min.insync.replicas`, and is
+    /// called only if it is needed.
     pub fn conditions(&self, minimum: &dyn Fn() -> usize) -> impl Iterator<Item = Condition> + use<> {
         let service = match self.in_sync {
             _ if !self.has_leader => Some(Condition::Offline),
@@ -68,7 +70,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
             it.remedy(&format!(
                 "Reads and writes fail. Start the brokers of their replicas, and restore any files that their logs \
                  report as lost. If a broker or its data is lost for good, `{UNCLEAN_ELECTION_COMMAND}` elects the \
-                 best available log of each partition, and gives up all records that this log lacks."
+                 best available log of each partition, and discards all records that this log lacks."
             ))
         }),
         blocked.map(|it| it.remedy("Writes with acks=all fail. Start the brokers of the missing replicas.")),
@@ -79,8 +81,8 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
     found.into_iter().flatten().collect()
 }
 
-/// Describes the available logs of the first partitions without a leader, in sentences that begin with a
-/// space. They show which records an unclean election would give up.
+/// Describes the available logs of the first few partitions without a leader, to show which records an
+/// unclean election would discard. Each sentence begins with a space.
 fn waits(facts: &Facts) -> impl Iterator<Item = String> {
     let mut by_partition = BTreeMap::<_, Vec<_>>::new();
     for (broker, report) in &facts.reports {
@@ -103,7 +105,7 @@ pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
     let racks: HashSet<_> = facts.brokers.iter().map(|broker| &broker.rack).collect();
     let lost =
         all_with(facts, Condition::InOneRack, Warning, "one rack", "would go offline if one rack fails");
-    // With two racks, no placement of three replicas is better.
+    // With only two racks, no placement of three replicas does better, so this is only a note.
     let severity = if racks.len() > 2 { Warning } else { Note };
     let state = "would fall below min.insync.replicas if one rack fails";
     let weak = all_with(facts, Condition::NeedsRack, severity, "needs a rack", state);
@@ -128,7 +130,8 @@ pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
     found.into_iter().flatten().collect()
 }
 
-/// Returns a finding that counts and names the partitions with a condition. Those of users come first.
+/// Returns a finding that counts and names the partitions with a condition. Partitions of user topics come
+/// before internal ones.
 fn all_with(
     facts: &Facts,
     condition: Condition,

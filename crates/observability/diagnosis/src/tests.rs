@@ -1,4 +1,5 @@
-//! Rules that are hard to reach with a real cluster. `compat-tests/tests/console` causes the findings.
+//! Tests of the rules that are hard to trigger in a real cluster. `compat-tests/tests/console` provokes the
+//! findings in real clusters.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Numbers, durations and words of commands as texts.
+//! Formats numbers, durations and shell arguments for display.
 
 use std::fmt::Display;
 
@@ -25,13 +25,14 @@ pub fn duration(ms: i64) -> String {
     format!("{} {unit}", number(ms.max(0) / length))
 }
 
-/// Gives the text of an error a capital letter and a full stop.
+/// Turns an error message into a sentence, with a capital letter and a period.
 pub fn sentence(text: &str) -> String {
     let mut letters = text.trim_end_matches('.').chars();
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
 }
 
-/// Returns one word for a shell. A pasted control character could run a command, so it becomes an escape.
+/// Quotes a word as one shell argument. Control characters are escaped, because they could run a command when
+/// the text is pasted.
 pub fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:,/=@+".contains(c)) {
         return word.to_owned();

@@ -1,7 +1,7 @@
 //! Metrics that clients have pushed (KIP-714).
 //!
-//! They have a page of their own. So a client can neither enlarge nor damage the page with the broker's
-//! metrics.
+//! They are served on a separate page, so that a client can neither inflate nor corrupt the page with the
+//! broker's metrics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,11 +10,11 @@ use ottla_metrics::{Labels, Text};
 
 /// Writes the page.
 pub(crate) fn write(mut text: Text, clients: &[Arc<ClientMetrics>]) {
-    let mut about = text.gauge("kafka_client_info", "Software, address and other facts about a client");
+    let mut about = text.gauge("kafka_client_info", "Software, address and other attributes of a client");
     for client in clients {
         about.sample(&client.labels.and(&client.about), 1);
     }
-    // The samples of a metric must follow each other, so they are collected from all clients.
+    // The samples of one metric must be contiguous on the page, so they are first collected from all clients.
     let mut families = BTreeMap::<&str, Vec<(&Labels, &Metric)>>::new();
     for client in clients {
         for (name, metric) in &client.metrics {

@@ -1,4 +1,4 @@
-//! The cluster: Kafka's `KafkaController`, and the state of the metadata quorum.
+//! Metrics about the cluster: Kafka's `KafkaController` metrics, and the state of the metadata quorum.
 
 use ottla_metadata::Image;
 use ottla_metrics::{Channel, Labels, Metrics, Rates, Text};
@@ -7,7 +7,8 @@ use ottla_types::{Clock, NodeId, Offset};
 
 use crate::running::Running;
 
-/// Writes a gauge of the quorum under the names of Strimzi's rules, and of jmx_exporter's own example.
+/// Writes a gauge of the quorum under two names: the one from Strimzi's rules, and the one from
+/// jmx_exporter's example configuration.
 fn quorum_gauge(text: &mut Text, name: &str, help: &str, value: &dyn std::fmt::Display) {
     text.gauge(&format!("kafka_server_raftmetrics_{name}"), help).value(value);
     text.gauge(&format!("kafka_server_raft_metrics_{name}"), help).value(value);
@@ -29,7 +30,7 @@ pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, 
         ("preferredreplicaimbalancecount", "Partitions whose first replica does not lead", moved),
         (
             "newactivecontrollerscount",
-            "Active controllers since the start",
+            "Active controllers since startup",
             metrics.new_leaders.get() as usize,
         ),
         (
@@ -42,7 +43,7 @@ pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, 
     }
     text.counter(
         "kafka_controller_controllerstats_uncleanleaderelections_total",
-        "Leaders from outside the in-sync set",
+        "Leaders elected from outside the ISR",
     )
     .value(metrics.unclean_elections.get());
 }
@@ -68,7 +69,8 @@ pub(crate) fn write_quorum(text: &mut Text, quorum: &Status, voter: Option<NodeI
         ("current_vote", "Node id that got the vote of this node, or -1", vote.map_or(-1, i64::from)),
         ("current_epoch", "Leader epoch", quorum.epoch.into()),
         ("high_watermark", "First offset that is not committed", quorum.high_watermark),
-        // Raft has a log of its own. The metadata log has only committed records, so it ends here.
+        // Raft keeps a separate log. The metadata log contains only committed records, so it ends at the high
+        // watermark.
         ("log_end_offset", "End of the metadata log", quorum.high_watermark),
     ] {
         quorum_gauge(text, name, help, &value);
@@ -79,7 +81,7 @@ pub(crate) fn write_quorum(text: &mut Text, quorum: &Status, voter: Option<NodeI
 pub(crate) fn write_channel(text: &mut Text, channel: &Channel) {
     for (name, help, counter) in [
         ("request", "Requests to other controllers", &channel.requests),
-        ("response", "Answers of other controllers", &channel.responses),
+        ("response", "Responses from other controllers", &channel.responses),
         ("outgoing_byte", "Bytes sent to other controllers", &channel.bytes_out),
         ("incoming_byte", "Bytes received from other controllers", &channel.bytes_in),
     ] {
@@ -137,7 +139,7 @@ impl QuorumRates {
     }
 }
 
-/// Writes the recent times until commands were committed, and until a leader was found.
+/// Writes the recent commit and election latencies.
 pub(crate) fn write_latencies(text: &mut Text, metrics: &Metrics) {
     for (name, help, times) in [
         ("commit_latency", "Milliseconds until a command is committed", &metrics.commits),

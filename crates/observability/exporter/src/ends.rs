@@ -1,5 +1,6 @@
-//! High watermarks of partitions, for the lag of consumer groups. If this broker has no in-sync replica of a
-//! partition, it asks the leader. Without an answer, the last known high watermark counts.
+//! Finds the high watermarks of partitions, from which the lag of consumer groups is computed. If this broker
+//! has no in-sync replica of a partition, it asks the leader, and if the leader does not respond, it uses the
+//! last known high watermark.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -17,7 +18,7 @@ use ottla_report::progress::{MAX_PROBES, Next};
 use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 
-/// Timeout for the answers of other brokers. Afterwards, the page is written without them.
+/// Timeout for the responses of other brokers. When it expires, the metrics page is written without them.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// High watermarks by partition.
@@ -29,19 +30,19 @@ pub(crate) type Places = HashSet<(TopicPartition, Offset)>;
 /// Connections to other brokers.
 pub struct Leaders {
     client: Client,
-    /// High watermarks of the last page.
+    /// The high watermarks from the last scrape, which are used if a leader does not respond.
     known: Mutex<HashMap<TopicPartitionId, Offset>>,
 }
 
 impl Leaders {
-    /// Connects to brokers when the first page needs them.
+    /// Creates the client. It connects to a broker only when a scrape first needs it.
     #[must_use]
     pub fn new(replicas: Arc<ReplicaManager>, peers: PeerOptions, listener: &str) -> Self {
         let peers = PeerOptions { request_timeout: TIMEOUT, ..peers };
         Self { client: broker_client(replicas, peers, listener), known: Mutex::default() }
     }
 
-    /// Asks all other unfenced brokers, and returns those that do not answer.
+    /// Pings all other unfenced brokers, and returns those that do not respond.
     pub(crate) async fn unreachable(&self, image: &Image, node: NodeId) -> HashSet<NodeId> {
         let others = image.alive_brokers().map(|broker| broker.id).filter(|id| *id != node);
         let mut asked = Vec::new();
@@ -55,8 +56,8 @@ impl Leaders {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Returns the high watermarks of partitions. Omits partitions whose high watermark was never known. With
-    /// `are_all`, other partitions are forgotten.
+    /// Returns the high watermarks of partitions, omitting those whose high watermark was never known. If
+    /// `are_all` is true, the cached values of all other partitions are dropped.
     pub(crate) async fn ends(
         &self,
         replicas: &ReplicaManager,
@@ -76,7 +77,8 @@ impl Leaders {
                 own.max(before.get(&id).copied())
             });
             if let Some(end) = end {
-                // The own replica will know its end at the next look, too.
+                // A value that the local replica has need not be cached, because the replica will also have
+                // it at the next scrape.
                 if replicas.by_id(id).is_none_or(|replica| replica.view().high_watermark != end) {
                     known.insert(id, end);
                 }
@@ -86,7 +88,7 @@ impl Leaders {
         ends
     }
 
-    /// Returns the first offsets of partitions, as far as they are known now.
+    /// Returns the log start offsets of those partitions for which they are currently available.
     pub(crate) async fn starts(
         &self,
         replicas: &ReplicaManager,
@@ -95,7 +97,8 @@ impl Leaders {
         self.current(replicas, &replicas.image(), partitions, Spec::EARLIEST).await
     }
 
-    /// Returns those offsets after which their leaders find no record. Asks each leader once.
+    /// Returns those offsets after which the partition's leader finds no record. Sends one request to each
+    /// leader.
     pub(crate) async fn finished(&self, image: &Image, places: Places) -> Places {
         let mut by_leader = HashMap::<_, Vec<_>>::new();
         for (at, offset) in &places {
@@ -114,7 +117,8 @@ impl Leaders {
         finished.map(|(_, (topic, index, offset))| (TopicPartition::new(topic, index), offset)).collect()
     }
 
-    /// Returns the starts or ends that in-sync replicas on this broker have, or that leaders tell in time.
+    /// Returns log start offsets or high watermarks, from the in-sync replicas on this broker or from the
+    /// leaders that respond in time.
     async fn current(
         &self,
         replicas: &ReplicaManager,

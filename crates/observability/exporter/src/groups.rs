@@ -1,5 +1,5 @@
-//! Groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics` and
-//! `GroupMetadataManager`, and the metrics of kafka_exporter about groups.
+//! Metrics about the groups of all types that this broker coordinates: Kafka's `group-coordinator-metrics`
+//! and `GroupMetadataManager`, and kafka_exporter's group metrics.
 
 mod assignments;
 mod lags;
@@ -28,14 +28,16 @@ use crate::{
     ends::{Ends, Places},
 };
 
-/// Timeout for a coordinator's list of groups, and again for their offsets. Both can wait for other replicas.
-/// Afterwards, the page shows the coordinator's last answer.
+/// Timeout for listing a coordinator's groups, and separately for fetching their offsets. Both can wait for
+/// other replicas. When it expires, the metrics page shows the coordinator's last response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Number of offsets above which a look at all of them leaves the worker thread.
+/// Number of offsets above which iterating over all of them runs as blocking work, off the async worker
+/// thread.
 const MANY_OFFSETS: usize = 10_000;
 
-/// Largest lag of a partition, in offsets, for which the charts check whether only markers are left.
+/// Largest lag of a partition, in offsets, for which the console's charts check whether only transaction
+/// markers remain.
 const MAX_MARKERS: i64 = 16;
 
 /// The two meanings of lag.
@@ -43,7 +45,7 @@ const MAX_MARKERS: i64 = 16;
 enum Lag {
     /// All offsets after the committed one, as kafka_exporter counts them.
     Offsets,
-    /// Only those from the first record on that the group can still read.
+    /// Only the offsets from the first record that the group can still read.
     Waiting,
 }
 
@@ -61,7 +63,7 @@ const STATES: [(GroupType, &[&str]); 4] = [
 /// The groups of this broker, and the high watermarks of the partitions that they read.
 pub(crate) struct Groups {
     groups: Vec<Arc<Group>>,
-    /// Number of groups that come from an earlier answer of their coordinator.
+    /// Number of groups whose values come from an earlier response of their coordinator.
     stale: usize,
     /// True if each coordinator has answered.
     pub(crate) is_complete: bool,
@@ -77,13 +79,14 @@ struct Group {
     topics: Vec<Topic>,
 }
 
-/// The committed offsets of a group in one topic. They stay until the next page, so they are kept small.
+/// The committed offsets of a group in one topic. They are cached until the next scrape, so this type is kept
+/// small.
 struct Topic {
     name: Arc<str>,
     offsets: Vec<(i32, Offset)>,
 }
 
-/// Returns the offsets of a coordinator's answer. `None` if the coordinator is not available.
+/// Extracts the offsets from a coordinator's response. `None` if the coordinator is not available.
 fn topics(answer: OffsetFetchAnswer) -> Option<Vec<Topic>> {
     let topic = |topic: &FetchedTopic| Topic {
         name: topic.name.clone(),
@@ -108,7 +111,7 @@ type PendingTopics = Pending<Option<Vec<Topic>>>;
 /// The groups of one coordinator.
 type Shard = Vec<Arc<Group>>;
 
-/// The last answer of each coordinator of this broker, by partition of `__consumer_offsets`.
+/// The last response of each coordinator on this broker, by partition of `__consumer_offsets`.
 #[derive(Default)]
 pub(crate) struct KnownGroups(Mutex<HashMap<i32, Shard>>);
 
@@ -132,8 +135,8 @@ impl KnownGroups {
         Groups { groups, stale, is_complete, ends, starts, finished: HashSet::new() }
     }
 
-    /// Stores the answers, and forgets the coordinators that have moved away. A coordinator without an answer
-    /// keeps its groups. Returns all groups, and the number of the kept ones.
+    /// Caches the responses, and forgets the coordinators that have moved away. For a coordinator that has
+    /// not responded, the previous groups are kept. Returns all groups, and the number of such stale ones.
     fn update(&self, answers: Vec<(i32, Option<Shard>)>) -> (Vec<Arc<Group>>, usize) {
         let mut known = self.0.lock();
         let mut before = std::mem::take(&mut *known);
@@ -150,7 +153,8 @@ impl KnownGroups {
         }
         drop(known);
         groups.sort_by(|one, other| one.listed.group_id.cmp(&other.listed.group_id));
-        // New partitions of `__consumer_offsets` can put a group into two shards. A page must not repeat it.
+        // After partitions are added to `__consumer_offsets`, a group can be in two shards, but the page must
+        // list it only once.
         groups.dedup_by(|one, other| one.listed.group_id == other.listed.group_id);
         (groups, stale)
     }
@@ -164,7 +168,8 @@ async fn describe_shard(
     submit: impl Fn(&str, OffsetFetch) -> Pending<OffsetFetchAnswer>,
 ) -> Option<Shard> {
     let listed = timeout(TIMEOUT, listing.outcome()).await.ok()?.ok()?;
-    // Each answer waits for all earlier records. Questions that are submitted together share that wait.
+    // Each response waits for all earlier records, so the requests are submitted together and share that
+    // wait.
     let mut asked = Vec::with_capacity(listed.len());
     for group in listed.into_iter().filter(|group| only.is_none_or(|id| *group.group_id == *id)) {
         let fetch = OffsetFetch {
@@ -174,7 +179,7 @@ async fn describe_shard(
             topics: None,
             require_stable: false,
         };
-        // Whole answers are large, so each is dropped as soon as possible.
+        // The full responses are large, so each is reduced to its offsets as soon as possible.
         let offsets = match submit(&group.group_id, fetch) {
             Pending::Now(outcome) => Pending::Now(outcome.map(topics)),
             Pending::Later(outcome) => Pending::Later(Box::pin(async { outcome.await.map(topics) })),
@@ -188,7 +193,7 @@ async fn describe_shard(
 async fn with_offsets(asked: Vec<(ListedGroup, PendingTopics)>) -> Option<Shard> {
     let mut groups = Vec::with_capacity(asked.len());
     for (listed, offsets) in asked {
-        // After an error, another broker coordinates the group.
+        // An error means that another broker coordinates the group now.
         if let Ok(topics) = offsets.outcome().await {
             groups.push(Arc::new(Group { listed, topics: topics? }));
         }

@@ -1,4 +1,5 @@
-//! The last hour of this broker, for the charts of the console and for the diagnosis.
+//! Samples this broker's metrics and keeps the last hour of them, for the console's charts and for the
+//! diagnosis.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -14,9 +15,9 @@ use ottla_service::Task;
 
 use crate::{Broker, Exporter, groups::Groups};
 
-/// Maximum number of groups with a history. Further groups get none.
+/// Maximum number of groups whose lag history is kept.
 const MAX_GROUPS: usize = 2000;
-/// Maximum length in bytes of the id of such a group.
+/// Maximum length in bytes of a group id for which a history is kept.
 const MAX_ID: usize = 255;
 /// Number of groups above which only every third sample measures the lag.
 const MANY_GROUPS: usize = 100;
@@ -48,7 +49,7 @@ impl History {
         self.lags.get(group).is_some_and(ottla_diagnosis::grows)
     }
 
-    /// True if a group leaves new records unread. Incomplete values do not count.
+    /// True if a group leaves new records unread. Samples in which a part of the lag was unknown are ignored.
     pub(crate) fn is_left_unread(&self, group: &str) -> bool {
         let gaps = self.gaps.get(group).map_or(&[][..], Vec::as_slice);
         let points = self.lags.get(group).into_iter().flatten().copied();
@@ -90,7 +91,7 @@ impl History {
 }
 
 impl Exporter {
-    /// Starts to take samples, unless that has happened. Has no effect on a node without the broker role.
+    /// Starts sampling, unless it is already running. Has no effect on a node without the broker role.
     pub fn start_history(self: &Arc<Self>) {
         if !std::mem::replace(&mut self.history.lock().is_started, true) {
             Task::start("metrics-history", self.clone().keep_history()).detach();
@@ -151,8 +152,8 @@ impl Exporter {
         }
     }
 
-    /// Returns the lag of this broker's groups, and its part of the lag of share groups. Notes in the
-    /// sample whether some groups are missing. Also returns the groups whose lag is partly unknown.
+    /// Returns the lag of this broker's groups, including its share of the lag of share groups, and the
+    /// groups whose lag is partly unknown. Records in `sample` whether some groups are missing.
     async fn lags(&self, broker: &Broker, sample: &mut Sample) -> (HashMap<String, i64>, Vec<String>) {
         let mut report = Report::default();
         let lacks_queues = broker.deliveries.may_lack_queues();

@@ -1,4 +1,4 @@
-//! The pages for metrics and health.
+//! The HTTP endpoints for metrics and health checks.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::{Detail, Exporter};
 
-/// Maximum number of clients that receive metrics at a time. Further ones get an error. Health pages do not
-/// count, so that slow clients cannot make a healthy node look dead.
+/// Maximum number of concurrent scrapes. Further ones get an error. Health checks do not count toward it, so
+/// that slow scrapers cannot make a healthy node look dead.
 pub(crate) const MAX_SCRAPES: usize = 64;
 
 /// Returns all pages.
@@ -60,7 +60,7 @@ async fn clients(State(exporter): State<Arc<Exporter>>) -> Response {
     scrape(&exporter, exporter.client_page()).await
 }
 
-/// Sends the parts of a page while they are written.
+/// Streams the chunks of a metrics page while it is being written.
 async fn scrape(exporter: &Exporter, page: impl Future<Output = mpsc::Receiver<String>>) -> Response {
     let Ok(place) = exporter.scrapes.clone().try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "Too many clients read metrics. Try again later.\n")
@@ -157,7 +157,7 @@ mod tests {
     async fn answers_health_while_clients_wait_for_metrics() {
         let exporter = exporter();
         exporter.set_state(State::Running);
-        // Without these places, no page of metrics is written.
+        // While the test holds all permits, no metrics page can be written.
         let _places = exporter.writing.acquire_many(crate::MAX_PAGES as u32).await.expect("not closed");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");

@@ -1,7 +1,8 @@
-//! The rule of `/health/in-sync`: has this node caught up since its start, so that the next one may stop?
+//! Implements `/health/in-sync`, which reports whether this node has caught up since its startup, so that a
+//! rolling restart may stop the next node.
 //!
-//! The rule looks only at this node's own replicas and vote. A leader that waited for its followers would
-//! stay unready for as long as another broker is down.
+//! The check considers only this node's own replicas and its own ability to vote. If a leader also waited for
+//! its followers, it would stay unready for as long as another broker is down.
 
 use std::sync::Arc;
 
@@ -25,19 +26,19 @@ impl Exporter {
         if *was_in_sync {
             return Vec::new();
         }
-        // A look at each of many partitions would block a worker.
+        // Scanning many partitions would block an async worker thread.
         let looked = tokio::task::spawn_blocking(move || {
             let waits = self.present_waits();
             *was_in_sync = waits.is_empty();
             waits
         });
-        looked.await.unwrap_or_else(|_| vec!["The node stops.".to_owned()])
+        looked.await.unwrap_or_else(|_| vec!["The node is shutting down.".to_owned()])
     }
 
     fn present_waits(&self) -> Vec<String> {
         let mut waits = Vec::new();
         if let Some(controller) = self.controller.get() {
-            // The registration of a broker shows that its process has caught up.
+            // If the node is also a broker, its registration already proves that the process has caught up.
             let has_caught_up = self.broker.get().is_some() || (controller.has_caught_up)();
             let awaits_vote = controller.quorum.borrow().awaits_vote;
             waits.extend(of_controller(has_caught_up, awaits_vote).map(str::to_owned));
@@ -73,8 +74,8 @@ fn of_broker(
     epoch: i64,
     partitions: &mut dyn Iterator<Item = Named<'_>>,
 ) -> Vec<String> {
-    // Older metadata shows the in-sync sets from before the restart. A fenced broker leads no partition, so
-    // even the partitions that it could lead have no leader.
+    // Older metadata still shows the ISRs from before the restart. The broker must also be unfenced, because
+    // until then even the partitions that it could lead have no leader, and would be skipped below.
     let Some(own) = own.filter(|own| own.epoch >= epoch && own.is_active()) else {
         return vec!["This broker waits until the active controller has registered and unfenced it.".into()];
     };
@@ -83,8 +84,8 @@ fn of_broker(
     let mut offline = Tally::default();
     for (topic, index, partition) in partitions {
         let Some(dir) = partition.directory_of(own.id) else { continue };
-        // A replica cannot catch up without a leader. A move may take days, and its new replica was no copy
-        // before the restart.
+        // A replica cannot catch up without a leader. A replica that a reassignment is adding is not awaited
+        // either, because that may take days, and the partition did not depend on it before the restart.
         let is_awaited = partition.has_leader() && !partition.adding_replicas.contains(&own.id);
         if !is_awaited || partition.is_in_sync(own.id) {
             continue;

@@ -1,27 +1,27 @@
-//! Metrics for Prometheus and health endpoints, over HTTP.
+//! Serves Prometheus metrics and health endpoints over HTTP.
 //!
-//! Dashboards for Kafka work, because metrics have the names that jmx_exporter usually gives Kafka's MBeans.
-//! Consumer groups and offsets have the names of kafka_exporter. Most values are computed when a page is
-//! requested. Values that this node cannot know are omitted.
+//! Existing Kafka dashboards work, because metrics have the names that jmx_exporter usually gives Kafka's
+//! MBeans, and the metrics about consumer groups and offsets have kafka_exporter's names. Most values are
+//! computed at the time of the scrape. Values that this node cannot know are omitted.
 //!
 //! | Module | Metrics |
 //! |---|---|
 //! | `requests` | requests by API, connections |
 //! | `tls` | revocation lists |
 //! | `topics` | traffic by topic |
-//! | `partitions` | logs, replicas, in-sync sets |
-//! | `running` | brokers that run, also without an active controller |
+//! | `partitions` | logs, replicas, ISRs |
+//! | `running` | running brokers, even without an active controller |
 //! | `groups` | groups of all types, and their lag |
 //! | `shares` | deliveries to share groups |
 //! | `coordinators` | partitions of group and transaction coordinators |
 //! | `logs` | syncs and compaction of logs |
-//! | `tiered` | copies to the bucket, remote reads |
-//! | `quotas` | what clients with quotas use |
+//! | `tiered` | uploads to remote storage, remote reads |
+//! | `quotas` | quota usage of clients |
 //! | `clients` | metrics that clients push, on a page of their own |
 //! | `cluster` | the controller, the metadata quorum |
 //! | `process` | CPU, memory, files, disk, background services |
 //!
-//! `history` and `report` give similar facts to the console. `in_sync` has the rule of `/health/in-sync`.
+//! `history` and `report` provide similar data to the console. `in_sync` implements `/health/in-sync`.
 
 mod clients;
 mod cluster;
@@ -77,22 +77,22 @@ use tracing::{info, warn};
 
 use crate::running::Running;
 
-/// Number of rate updates between two rotations of the histograms. So quantiles cover the last 2.5 to 5
-/// minutes.
+/// Number of rate updates between two rotations of the histograms, which makes quantiles cover the last 2.5
+/// to 5 minutes.
 const ROTATE_AFTER: u32 = 30;
 
-/// Number of rate updates between two rotations of averages and maxima. So they cover the last 30 to 60
-/// seconds, as in Kafka.
+/// Number of rate updates between two rotations of averages and maxima, which makes them cover the last 30 to
+/// 60 seconds, as in Kafka.
 const ROTATE_RECENT_AFTER: u32 = 6;
 
 /// Maximum number of pages of metrics that are written at a time. Further requests wait.
 const MAX_PAGES: usize = 4;
 
-/// Shows the metrics and the health of a node.
+/// Serves the metrics and the health endpoints of a node.
 pub struct Exporter {
     node: Node,
     state: AtomicU8,
-    /// True once `/health/in-sync` has found nothing to wait for. The lock allows one look at a time.
+    /// True once `/health/in-sync` has found nothing to wait for. The lock allows only one check at a time.
     was_in_sync: Arc<tokio::sync::Mutex<bool>>,
     broker: OnceLock<Broker>,
     controller: OnceLock<Controller>,
@@ -113,7 +113,7 @@ pub struct Exporter {
     sources: Mutex<Vec<Arc<dyn Source>>>,
 }
 
-/// The parts that every node has.
+/// The components that the exporter reads on every node.
 pub struct Node {
     /// Node id.
     pub id: NodeId,
@@ -127,7 +127,7 @@ pub struct Node {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The parts of a broker.
+/// The components of a broker that the exporter reads.
 pub struct Broker {
     /// The broker epoch of this process.
     pub epoch: i64,
@@ -153,7 +153,7 @@ pub struct Broker {
     pub tiering: Option<Arc<Tiering>>,
 }
 
-/// The parts of a controller.
+/// The components of a controller that the exporter reads.
 pub struct Controller {
     /// State of the metadata quorum.
     pub quorum: watch::Receiver<Status>,
@@ -168,11 +168,11 @@ pub struct Controller {
 /// State of a node. The numbers are those of Kafka's `BrokerState`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// The node starts, and clients have to wait.
+    /// The node is starting, and clients have to wait.
     Starting = 1,
     /// The node serves clients.
     Running = 3,
-    /// The node moves its leaders to other brokers and stops.
+    /// The node is moving its leaderships to other brokers and shutting down.
     Stopping = 6,
 }
 
@@ -219,18 +219,18 @@ impl Exporter {
                 info!("Metrics and health are at http://{address}");
                 ottla_http::start("metrics-server", listener, None, http::routes(self.clone())).detach();
             }
-            Err(e) => warn!("There are no metrics: cannot listen on ottla.http.address={address}: {e}"),
+            Err(e) => warn!("Metrics are unavailable: cannot listen on ottla.http.address={address}: {e}"),
         }
     }
 
-    /// Returns new counters of a feature, which all later pages show.
+    /// Creates and registers the counters of a feature, which all later scrapes include.
     pub fn add_source<S: Source + Default + 'static>(&self) -> Arc<S> {
         let source = Arc::<S>::default();
         self.show(source.clone());
         source
     }
 
-    /// Adds the metrics of a part that exists already.
+    /// Registers an existing source of metrics.
     pub fn show(&self, source: Arc<dyn Source>) {
         self.sources.lock().push(source);
     }
@@ -261,21 +261,23 @@ impl Exporter {
         self.state.store(state as u8, Ordering::Relaxed);
     }
 
-    /// Returns the reason why the node serves no clients. A lost quorum alone is none: it would make all
-    /// nodes unready at once, and Kubernetes would keep clients from the partitions that still work.
+    /// Returns the reason why the node is not serving clients, if any. The loss of the quorum alone is not
+    /// such a reason, because it would make all nodes unready at once, and Kubernetes would then keep clients
+    /// away from the partitions that still work.
     fn why_unready(&self) -> Option<&'static str> {
         match self.state.load(Ordering::Relaxed) {
             state if state == State::Starting as u8 => {
                 return Some(
-                    "The node still starts: it recovers its logs, or waits for an active controller.",
+                    "The node is still starting: it is recovering its logs, or waiting for an active \
+                     controller.",
                 );
             }
-            state if state == State::Stopping as u8 => return Some("The node stops."),
+            state if state == State::Stopping as u8 => return Some("The node is shutting down."),
             _ => {}
         }
         let replicas = &self.broker.get()?.replicas;
         if replicas.is_aside() {
-            return Some("This broker is cut off from the cluster.");
+            return Some("This broker is isolated from the cluster.");
         }
         replicas.dir_status().iter().any(|dir| dir.hangs).then_some("A disk of this broker hangs.")
     }
@@ -317,7 +319,7 @@ impl Exporter {
         }
     }
 
-    /// Begins to write the page of metrics. Returns the parts of the page.
+    /// Starts to write the metrics page, and returns a channel that receives its chunks.
     async fn page(self: &Arc<Self>, detail: Detail) -> mpsc::Receiver<String> {
         let place = self.writing.clone().acquire_owned().await.expect("the semaphore is never closed");
         let (groups, running) = match self.broker.get() {
@@ -428,7 +430,7 @@ impl Exporter {
                 .value(state);
             text.gauge(
                 "ottla_broker_aside",
-                "1 while the broker is cut off, and sends its clients elsewhere",
+                "1 while the broker is isolated, and sends its clients elsewhere",
             )
             .value(u8::from(broker.replicas.is_aside()));
             self.write_idle(&mut text);
@@ -462,8 +464,8 @@ impl Exporter {
         text.finish();
     }
 
-    /// Writes the idle share of the worker threads under two names, because Kafka has one pool of threads for
-    /// sockets and one for handlers.
+    /// Writes the idle ratio of the worker threads under two names, because Kafka has separate thread pools
+    /// for sockets and for request handlers.
     fn write_idle(&self, text: &mut Text) {
         let [busy, ..] = self.busy.lock().averages();
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
@@ -478,7 +480,7 @@ impl Exporter {
     }
 }
 
-/// Returns the busy time of all worker threads since the start.
+/// Returns the total busy time of all worker threads since startup.
 fn busy_time() -> Duration {
     let runtime = tokio::runtime::Handle::current().metrics();
     (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum()

@@ -1,24 +1,26 @@
-//! Syncs and compaction of logs: Kafka's `LogFlushStats`, `LogCleaner` and `LogCleanerManager`.
+//! Metrics of log directories, log flushes and compaction, including Kafka's `LogFlushStats`, `LogCleaner`
+//! and `LogCleanerManager`.
 
 use ottla_metrics::{Labels, QUANTILES, Text, Timings};
 use ottla_replica_manager::{CleanerStatus, DirStatus, DiskCall, ReplicaManager};
 
-/// Name of a metric of log dirs, its help, and its value if it is known.
+/// A metric of a log directory: its name, its help text, and a function that returns its value if it is
+/// known.
 type OfDir = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);
 
 const OF_DIRS: [OfDir; 10] = [
     ("size_bytes", "Size of the volume", |dir| dir.space.map(|(total, _)| total as f64)),
     ("free_bytes", "Free space of the volume", |dir| dir.space.map(|(_, free)| free as f64)),
     ("full", "1 if writes are refused because the disk is full", |dir| Some(dir.is_full.into())),
-    ("hung", "1 if the disk does not answer", |dir| Some(dir.hangs.into())),
-    ("scrub_progress_ratio", "Verified share of the scrub's last pass", |dir| Some(dir.scrub_progress)),
+    ("hung", "1 if the disk is unresponsive", |dir| Some(dir.hangs.into())),
+    ("scrub_progress_ratio", "Verified fraction of the latest scrub pass", |dir| Some(dir.scrub_progress)),
     ("scrubbed_bytes_total", "Bytes that the scrub has verified", |dir| Some(dir.scrubbed_bytes as f64)),
     ("scrub_passes_total", "Passes that the scrub has completed", |dir| Some(dir.scrub_passes as f64)),
-    ("background_rest_seconds_total", "Time that background work has yielded", |dir| {
+    ("background_rest_seconds_total", "Time that background I/O was throttled", |dir| {
         Some(dir.rested_seconds)
     }),
-    ("damage_found_total", "Damaged ranges that were found", |dir| Some(dir.damage_found as f64)),
-    ("damage_repaired_total", "Damaged ranges that were repaired", |dir| Some(dir.damage_repaired as f64)),
+    ("damage_found_total", "Corrupt ranges that were found", |dir| Some(dir.damage_found as f64)),
+    ("damage_repaired_total", "Corrupt ranges that were repaired", |dir| Some(dir.damage_repaired as f64)),
 ];
 
 pub(crate) fn write_flushes(text: &mut Text, flushes: &Timings) {
@@ -49,7 +51,7 @@ pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
         }
     }
     write_slow_calls(text, &dirs);
-    text.gauge("ottla_replicas_damaged", "Replicas with damaged batches that are not repaired yet")
+    text.gauge("ottla_replicas_damaged", "Replicas with corrupt batches that are not repaired yet")
         .value(dirs.iter().map(|dir| dir.damaged_replicas).sum::<usize>());
 }
 
@@ -86,7 +88,7 @@ pub(crate) fn write_cleaner(text: &mut Text, status: &CleanerStatus) {
     gauge(format!("{cleaner}_max_clean_time_secs"), "Duration of the last compaction", seconds as f64);
     gauge(
         format!("{manager}_max_dirty_percent"),
-        "Largest share of bytes in a log that were not compacted yet",
+        "Largest percentage of bytes in a log that were not compacted yet",
         percent(status.max_dirty_ratio),
     );
     gauge(
@@ -96,12 +98,12 @@ pub(crate) fn write_cleaner(text: &mut Text, status: &CleanerStatus) {
     );
     let mut logs = text.gauge(
         "kafka_log_logcleanermanager_uncleanable_partitions_count",
-        "Damaged logs, which are not compacted",
+        "Logs that are not compacted because they are corrupt",
     );
     for (dir, (count, _)) in &status.uncleanable {
         logs.sample(&Labels::new(&[("logDirectory", &dir.display())]), count);
     }
-    let mut bytes = text.gauge("kafka_log_logcleanermanager_uncleanable_bytes", "Bytes of damaged logs");
+    let mut bytes = text.gauge("kafka_log_logcleanermanager_uncleanable_bytes", "Bytes of corrupt logs");
     for (dir, (_, size)) in &status.uncleanable {
         bytes.sample(&Labels::new(&[("logDirectory", &dir.display())]), size);
     }

@@ -1,5 +1,5 @@
-//! Partitions on this broker: Kafka's `ReplicaManager`, `LogManager`, `Partition` and `Log`, and the metrics
-//! of kafka_exporter about partitions.
+//! Metrics of the partitions on this broker: Kafka's `ReplicaManager`, `LogManager`, `Partition` and `Log`,
+//! and the partition metrics of kafka_exporter.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use ottla_types::{NO_LEADER, NodeId};
 
 use crate::{Detail, running::Running};
 
-/// A replica on this broker.
+/// A snapshot of a replica on this broker.
 struct Held {
     labels: Labels,
     node: NodeId,
     assigned: Arc<Partition>,
-    /// Number of in-sync replicas on brokers that run.
+    /// Number of in-sync replicas on running brokers.
     in_sync: usize,
     view: View,
     size: u64,
@@ -53,11 +53,11 @@ const OF_REPLICAS: [Gauge<Held>; 10] = [
     }),
 ];
 
-/// Metrics of kafka_exporter. Only the leader has them, so that sums over all brokers are right.
+/// Metrics of kafka_exporter. Only the leader exports them, so that sums over all brokers are correct.
 const OF_LEADERS: [Gauge<Held>; 6] = [
     ("kafka_topic_partition_current_offset", "High watermark", |held| held.view.high_watermark),
     ("kafka_topic_partition_oldest_offset", "First offset", |held| held.view.log_start),
-    ("kafka_topic_partition_leader_is_preferred", "1 if the first replica leads", |held| {
+    ("kafka_topic_partition_leader_is_preferred", "1 if the preferred replica leads", |held| {
         (held.assigned.preferred_replica() == held.node).into()
     }),
     ("kafka_topic_partition_replicas", "Number of replicas", |held| held.assigned.replicas.len() as i64),
@@ -70,16 +70,16 @@ const OF_LEADERS: [Gauge<Held>; 6] = [
 /// Metrics of the whole broker: sums over its replicas.
 const OF_BROKER: [Gauge<Held>; 5] = [
     ("leadercount", "Partitions that this broker leads", |held| held.on_leader(1)),
-    ("underreplicatedpartitions", "Led partitions with a replica that is not in sync", |held| {
+    ("underreplicatedpartitions", "Leader partitions with an out-of-sync replica", |held| {
         held.is_under_replicated().into()
     }),
-    ("underminisrpartitioncount", "Led partitions below min.insync.replicas", |held| {
+    ("underminisrpartitioncount", "Leader partitions below min.insync.replicas", |held| {
         held.is_under_min_isr().into()
     }),
-    ("atminisrpartitioncount", "Led partitions exactly at min.insync.replicas", |held| {
+    ("atminisrpartitioncount", "Leader partitions exactly at min.insync.replicas", |held| {
         held.is_at_min_isr().into()
     }),
-    ("reassigningpartitions", "Led partitions that are being reassigned", |held| {
+    ("reassigningpartitions", "Leader partitions that are being reassigned", |held| {
         let Partition { adding_replicas, removing_replicas, .. } = &*held.assigned;
         held.on_leader((!adding_replicas.is_empty() || !removing_replicas.is_empty()).into())
     }),
@@ -159,8 +159,8 @@ pub(crate) fn write(
     gauge("partitioncount", "Replicas on this broker", assigned_here as i64);
     gauge("offlinereplicacount", "Replicas in failed log directories", (assigned_here - held.len()) as i64);
     for (name, help, counter) in [
-        ("isrshrinks", "In-sync sets that became smaller", &metrics.isr_shrinks),
-        ("isrexpands", "In-sync sets that became larger", &metrics.isr_expands),
+        ("isrshrinks", "Times that an ISR has shrunk", &metrics.isr_shrinks),
+        ("isrexpands", "Times that an ISR has expanded", &metrics.isr_expands),
     ] {
         text.counter(&format!("kafka_server_replicamanager_{name}_total"), help).value(counter.get());
     }
@@ -181,12 +181,13 @@ pub(crate) fn write(
     }
 }
 
-/// Writes the metrics that also cover offline partitions. The leader shows its partitions, and the running
-/// broker with the lowest id shows the offline ones. A broker that is cut off sees only itself, and shows -1
-/// for the partitions of all others. So queries must take the maximum of each partition.
+/// Writes the metrics that also cover offline partitions. Each leader exports its own partitions, and the
+/// running broker with the lowest id exports the offline ones. An isolated broker sees only itself and
+/// therefore exports -1 as the leader of all other brokers' partitions, so queries must take the maximum for
+/// each partition.
 fn write_leaders(text: &mut Text, image: &Image, node: NodeId, running: &Running, detail: Detail) {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-    text.gauge("ottla_offline_partitions", "Partitions of the cluster without a leader that runs")
+    text.gauge("ottla_offline_partitions", "Partitions of the cluster without a running leader")
         .value(partitions.filter(|partition| running.is_offline(partition)).count());
     if detail < Detail::Topic {
         return;

@@ -1,4 +1,4 @@
-//! The process: the names of Prometheus's client libraries, and Kafka's counters of disk access.
+//! Process metrics: the standard ones of the Prometheus client libraries, and Kafka's disk I/O counters.
 
 use std::{fs, path::Path, sync::OnceLock};
 
@@ -11,15 +11,16 @@ const TICKS: f64 = 100.0;
 pub(crate) fn write(text: &mut Text, clock: &dyn Clock) {
     let process = Path::new("/proc/self");
     let read = |file: &str| fs::read_to_string(process.join(file)).unwrap_or_default();
-    // The two clocks drift apart, and an alert counts each change of this value as a restart.
+    // Computed only once, because the wall clock and the monotonic clock drift apart, and an alert counts
+    // each change of this value as a restart.
     static STARTED: OnceLock<f64> = OnceLock::new();
     let started = STARTED.get_or_init(|| clock.wall().0 as f64 / 1000.0 - clock.monotonic().as_secs_f64());
-    text.gauge("process_start_time_seconds", "Start of the process since 1970").value(started);
+    text.gauge("process_start_time_seconds", "Start time of the process in Unix seconds").value(started);
     if let Some(seconds) = cpu_seconds(&read("stat")) {
         text.counter("process_cpu_seconds_total", "CPU time of the process").value(seconds);
     }
     if let Some(kilobytes) = field(&read("status"), "VmRSS:") {
-        text.gauge("process_resident_memory_bytes", "Memory of the process").value(kilobytes * 1024);
+        text.gauge("process_resident_memory_bytes", "Resident memory of the process").value(kilobytes * 1024);
     }
     if let Ok(files) = fs::read_dir(process.join("fd")) {
         text.gauge("process_open_fds", "Open file descriptors").value(files.count());

@@ -1,4 +1,4 @@
-//! Use of quotas by clients, and the time that the clients had to wait.
+//! Metrics of client quota usage and throttle time.
 //!
 //! Kafka has these values only for clients that a quota of the same kind may apply to.
 
@@ -36,7 +36,7 @@ pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {
     }
 }
 
-/// Returns the labels of a group. Like Kafka's MBeans, they have no empty names.
+/// Returns the labels of a quota group. As in Kafka's MBeans, an empty user or client id is omitted.
 fn labels(kind: QuotaType, group: &Group) -> Labels {
     let mut labels = Labels::new(&[("resource", &format_args!("{kind:?}"))]);
     for (name, value) in [("user", &group.user), ("clientId", &group.client_id)] {

@@ -1,4 +1,4 @@
-//! Collects this node's report for the console.
+//! Builds this node's report, from which the console and the diagnosis get their data.
 
 mod probes;
 mod states;
@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl Exporter {
-    /// Returns the wanted parts of the report. `name` limits its topics and groups. The decisions are those
-    /// of this node.
+    /// Returns the sections of the report that the bit mask `parts` selects. `name` restricts it to one topic
+    /// or group. The decisions in it are those that this node has recorded.
     pub fn report(
         self: Arc<Self>,
         parts: i32,
@@ -36,7 +36,7 @@ impl Exporter {
             if wants(part::GROUPS) {
                 let groups = self.add_groups(&mut report, broker, name.as_deref()).await;
                 if wants(part::PLACES) {
-                    // A node without a console takes no samples until the first diagnosis.
+                    // A node without a console only starts sampling when the first diagnosis is requested.
                     self.start_history();
                     groups.add_places(&mut report, broker).await;
                 }
@@ -48,7 +48,7 @@ impl Exporter {
                 report.disks = disks(&broker.replicas);
             }
             let running = if wants(part::STATES) { Some(self.running(broker).await) } else { None };
-            // A look at each of many partitions would block a worker.
+            // Visiting every partition can take long enough to block a runtime worker.
             let exporter = self.clone();
             let completed = tokio::task::spawn_blocking(move || {
                 let broker = exporter.broker.get()?;
@@ -76,7 +76,8 @@ impl Exporter {
 
     /// Adds the groups that this broker coordinates, and the share partitions that it leads.
     pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) -> Groups {
-        // A report keeps no offsets, because they would cost memory without a browser.
+        // The offsets are not cached between reports, because they would occupy memory even when nobody uses
+        // the console.
         let groups = KnownGroups::default().describe(broker, id).await;
         report.groups = groups.lags();
         let queues = shares::describe(&broker.deliveries).await;
@@ -92,7 +93,7 @@ impl Exporter {
         groups
     }
 
-    /// Adds all that the history knows about the report's groups and queues.
+    /// Adds the lag history and the trends of the report's groups and share partitions.
     fn add_past(&self, report: &mut Report, name: Option<&str>) {
         let now = self.node.clock.monotonic();
         let history = self.history.lock();

@@ -11,7 +11,7 @@ use ottla_types::ErrorCode;
 
 type TimeOf = fn(&Times) -> &Histogram;
 
-/// Times of requests: the end of the metric's name, its help text, and the histogram.
+/// Request latencies: the suffix of the metric's name, its help text, and the histogram.
 const TIMES: [(&str, &str, TimeOf); 3] = [
     ("totaltimems", "Milliseconds from the arrival of a request to its response", |times| &times.total),
     ("localtimems", "Milliseconds in the handler of a request", |times| &times.local),
@@ -20,12 +20,12 @@ const TIMES: [(&str, &str, TimeOf); 3] = [
 
 type CounterOf = fn(&LoginCounts) -> &Counter;
 
-/// Counters of authentications: the end of the metric's name, its help text, and the counter.
+/// Authentication counters: the suffix of the metric's name, its help text, and the counter.
 const LOGINS: [(&str, &str, CounterOf); 5] = [
-    ("successful_authentication_total", "Accepted clients", |logins| &logins.first.successful),
-    ("failed_authentication_total", "Failed logins and TLS handshakes", |logins| &logins.first.failed),
-    ("successful_reauthentication_total", "Renewed sessions", |logins| &logins.repeated.successful),
-    ("failed_reauthentication_total", "Refused renewals of sessions", |logins| &logins.repeated.failed),
+    ("successful_authentication_total", "Authenticated clients", |logins| &logins.first.successful),
+    ("failed_authentication_total", "Failed SASL and TLS handshakes", |logins| &logins.first.failed),
+    ("successful_reauthentication_total", "Reauthentications", |logins| &logins.repeated.successful),
+    ("failed_reauthentication_total", "Failed reauthentications", |logins| &logins.repeated.failed),
     ("expired_connections_killed_count", "Connections that outlived their session", |logins| &logins.expired),
 ];
 
@@ -108,7 +108,7 @@ pub(crate) fn write_unsupported(text: &mut Text, requests: u64) {
     text.counter("ottla_unsupported_version_requests_total", help).value(requests);
 }
 
-/// Writes the connections of clients that have named their software.
+/// Writes the connection counts of clients that have reported their software name and version.
 pub(crate) fn write_software(text: &mut Text, software: &SoftwareCounts) {
     let name = "kafka_server_socket_server_metrics_connections_software";
     let mut family = text.gauge(name, "Open connections by the software of the client");
@@ -123,12 +123,12 @@ pub(crate) fn write_software(text: &mut Text, software: &SoftwareCounts) {
     }
 }
 
-/// Writes the requests that wait, which Kafka keeps in "purgatories".
+/// Writes the number of delayed requests, which Kafka keeps in "purgatories".
 pub(crate) fn write_waiting(text: &mut Text, requests: &RequestMetrics) {
     let waiting = WAITING.map(|name| (name, requests.api(name).waiting()));
     for name in ["purgatorysize", "numdelayedoperations"] {
         let name = format!("kafka_server_delayedoperationpurgatory_{name}");
-        let mut family = text.gauge(&name, "Requests that wait");
+        let mut family = text.gauge(&name, "Delayed requests");
         for (request, count) in waiting {
             family.sample(&Labels::new(&[("delayedOperation", &request)]), count);
         }
@@ -143,7 +143,7 @@ pub(crate) fn write_sessions(text: &mut Text, counts: &FetchSessionCounts) {
         .value(counts.partitions.get());
     text.counter(
         &format!("{prefix}_incrementalfetchsessionevictions_total"),
-        "Sessions that others have replaced",
+        "Fetch sessions evicted by other sessions",
     )
     .value(counts.evictions.get());
 }

@@ -1,15 +1,16 @@
 //! The brokers that serve clients, as this broker sees them.
 //!
-//! The active controller fences dead brokers, so the metadata normally has the answer. Without an active
-//! controller, the metadata stands still and lists dead brokers as leaders and in-sync replicas. Then this
-//! broker asks the other brokers for each page.
+//! The active controller fences dead brokers, so the metadata normally shows which brokers are running.
+//! Without an active controller, however, the metadata no longer changes and keeps listing dead brokers as
+//! leaders and in-sync replicas. In that case, this broker contacts the other brokers each time a page is
+//! requested.
 
 use std::collections::HashSet;
 
 use ottla_metadata::{Image, Partition};
 use ottla_types::NodeId;
 
-/// Corrects the metadata by the brokers that do not answer.
+/// Corrects the metadata by treating unreachable brokers as down.
 #[derive(Default)]
 pub(crate) struct Running {
     /// Unfenced brokers that do not answer. Empty while there is an active controller.

@@ -11,10 +11,11 @@ use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::Detail;
 
-/// Timeout for the states of share partitions, which may need a disk. Afterwards, the page has none.
+/// Timeout for reading the states of share partitions, which may need disk I/O. If it expires, the page omits
+/// them.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum bytes of a line about a partition, without its group and topic.
+/// Maximum bytes of a per-partition metric line, excluding its group and topic labels.
 const LINE: usize = 120;
 
 /// Returns the share partitions that this broker leads, sorted by group, topic and partition.
@@ -24,7 +25,8 @@ pub(crate) async fn describe(deliveries: &Arc<Deliveries>) -> Option<Vec<QueueSt
     let reading = spawn_blocking(move || {
         let mut queues = deliveries.statuses();
         queues.sort_unstable_by(|one, other| order(one).cmp(&order(other)));
-        // A topic that was created again can be loaded under both ids, and a page must not repeat a sample.
+        // A recreated topic can be loaded under both its old and its new id, but a metrics page must not
+        // contain a sample twice.
         queues.dedup_by(|one, other| order(one) == order(other));
         queues
     });
@@ -35,7 +37,7 @@ fn order(queue: &QueueStatus) -> (&str, &str, i32) {
     (&queue.key.group, &queue.topic, queue.key.partition.partition)
 }
 
-/// Returns a share partition as the console gets it.
+/// Converts the status of a share partition to its form in a report.
 pub(crate) fn reported(queue: QueueStatus) -> Queue {
     let Backlog { progress, start, lag, oldest_ms, undecided_from } = queue.backlog;
     let Progress { settings, numbers, obstacles, dead_letter_error, write_error, .. } = progress;
@@ -73,7 +75,7 @@ pub(crate) fn reported(queue: QueueStatus) -> Queue {
     }
 }
 
-/// Writes the values of the whole broker.
+/// Writes the broker-wide metrics.
 pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
     let counts = deliveries.counts();
     let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
@@ -133,8 +135,8 @@ pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
     }
 }
 
-/// Writes the values of groups. `queues` come from [`describe`]. `max_bytes` limits the lines about
-/// partitions.
+/// Writes the per-group metrics. `queues` come from [`describe`], and `max_bytes` limits the total size of
+/// the per-partition lines.
 pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Detail, max_bytes: usize) {
     write_topics(text, queues);
     if detail >= Detail::Partition {
@@ -160,7 +162,8 @@ fn write_topics(text: &mut Text, queues: &[QueueStatus]) {
     for topic in all() {
         letters.sample(&labels(&topic[0]), topic[0].dead_letters_of_topic);
     }
-    // An unknown backlog must not look like a small one.
+    // Topics with a partition that failed to load are omitted, so that an unknown backlog does not look like
+    // a small one.
     let known = || all().filter(|topic| topic.iter().all(|queue| queue.load_error.is_none()));
     let mut sums = |name: &str, help: &str, value: fn(&Backlog) -> i64| {
         let mut family = text.gauge(name, help);
@@ -173,7 +176,7 @@ fn write_topics(text: &mut Text, queues: &[QueueStatus]) {
     sums("ottla_share_open_records", "Records that were delivered and are not finished", |it| {
         it.progress.numbers.delivered
     });
-    sums("ottla_share_waiting_retries", "Records in their back-off", |it| it.progress.numbers.waiting);
+    sums("ottla_share_waiting_retries", "Records in retry backoff", |it| it.progress.numbers.waiting);
     sums("ottla_share_blocked_records", "Records that wait for their key", |it| it.progress.numbers.blocked);
     sums("ottla_share_waiting_dead_letters", "Records whose dead letters are not written yet", |it| {
         it.progress.numbers.archiving
@@ -186,7 +189,8 @@ fn write_topics(text: &mut Text, queues: &[QueueStatus]) {
     }
 }
 
-/// True if no worker has records or can get any. A busy queue with few keys also reaches the limits.
+/// True if no consumer holds records or can acquire any. Reaching a limit is not sufficient, because a busy
+/// queue with few keys also reaches the limits.
 fn is_stalled(queue: &QueueStatus) -> bool {
     let Obstacles { limit, held, .. } = queue.backlog.progress.obstacles;
     queue.load_error.is_some() || (held == 0 && matches!(limit, Some(Limit::Waiting | Limit::Memory)))

@@ -1,4 +1,4 @@
-//! Tiered storage: copies, remote reads, deletions, and their lag.
+//! Metrics of tiered storage: uploads, remote reads, deletions, and their lag.
 
 use ottla_metrics::{Labels, Text};
 use ottla_tiered_manager::{Counts, Progress, Tiering};
@@ -10,9 +10,9 @@ const COUNTERS: [(&str, &str); 10] = [
     ("remotefetchrequests", "Reads of remote records"),
     ("remotefetchbytes", "Bytes of remote reads"),
     ("remotefetcherrors", "Failed reads of remote records"),
-    ("remotecopyrequests", "Attempts to copy a segment to the bucket"),
-    ("remotecopybytes", "Bytes of copied segments"),
-    ("remotecopyerrors", "Failed attempts to copy a segment"),
+    ("remotecopyrequests", "Attempts to upload a segment"),
+    ("remotecopybytes", "Bytes of uploaded segments"),
+    ("remotecopyerrors", "Failed attempts to upload a segment"),
     ("remotedeleterequests", "Attempts to delete a remote segment"),
     ("remotedeleteerrors", "Failed attempts to delete remote segments"),
     ("buildremotelogauxstaterequests", "Attempts of followers to start from the bucket"),
@@ -25,10 +25,10 @@ type Measure = (&'static str, &'static str, fn(&Progress) -> u64);
 const MEASURES: [Measure; 8] = [
     (
         "kafka_server_brokertopicmetrics_remotecopylagbytes",
-        "Bytes of sealed segments that are not copied",
+        "Bytes of sealed segments that await upload",
         |of| of.copy_lag.bytes,
     ),
-    ("kafka_server_brokertopicmetrics_remotecopylagsegments", "Sealed segments that are not copied", |of| {
+    ("kafka_server_brokertopicmetrics_remotecopylagsegments", "Sealed segments that await upload", |of| {
         of.copy_lag.segments
     }),
     ("kafka_server_brokertopicmetrics_remotedeletelagbytes", "Remote bytes that must be deleted", |of| {
@@ -43,10 +43,10 @@ const MEASURES: [Measure; 8] = [
     ("kafka_server_brokertopicmetrics_remotelogmetadatacount", "Remote segments", |of| of.remote.segments),
     (
         "ottla_remote_oldest_uncopied_record_age_seconds",
-        "Time for which the oldest uncopied record has waited",
+        "Time for which the oldest record has been waiting for its upload",
         |of| of.uncopied_ms.unsigned_abs() / 1000,
     ),
-    ("ottla_remote_copy_behind_seconds", "Time for which a copy has been due without a break", |of| {
+    ("ottla_remote_copy_behind_seconds", "Time for which an upload has been continuously due", |of| {
         of.behind_ms.unsigned_abs() / 1000
     }),
 ];
@@ -78,32 +78,32 @@ pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
     write_reader(text, counts);
     let bucket = tiering.bucket();
     text.gauge("ottla_remote_upload_bytes", "Memory that uploads have reserved").value(bucket.upload_bytes());
-    text.counter("ottla_remote_repeated_writes_total", "Parts and objects that were sent again")
+    text.counter("ottla_remote_repeated_writes_total", "Retried uploads of parts and objects")
         .value(bucket.repeated_writes());
 }
 
 fn write_reader(text: &mut Text, counts: &Counts) {
     let queue = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
     for (name, help, gauge) in [
-        (queue, "Downloads that wait for their turn", &counts.pending_reads),
+        (queue, "Queued downloads", &counts.pending_reads),
         ("ottla_remote_deleted_topics", "Deleted topics in their grace period", &counts.deleted_topics),
         ("ottla_remote_orphaned_topics", "Missing or untiered topics with objects", &counts.orphaned_topics),
         (
             "ottla_remote_held_partitions",
-            "Elected replicas that wait for the bucket",
+            "Pending leaders that have not compared their log with remote storage yet",
             &counts.held_partitions,
         ),
         ("ottla_remote_missing_segments", "Needed segments that the bucket lacks", &counts.missing_segments),
-        ("ottla_remote_running_reads", "Downloads that run", &counts.running_reads),
+        ("ottla_remote_running_reads", "Downloads in progress", &counts.running_reads),
         ("ottla_remote_not_owner", "1 if this cluster does not own the bucket", &counts.not_owner),
         (
             "ottla_remote_deletions_held",
-            "1 if a clone or old metadata stops deletions",
+            "1 if deletions are suspended because of a cloned disk or rolled-back metadata",
             &counts.deletions_held,
         ),
         (
             "ottla_remote_unverified_partitions",
-            "Replicas that cannot verify their copies",
+            "Replicas that cannot verify their remote segments",
             &counts.unverified_partitions,
         ),
         ("ottla_remote_cache_bytes", "Bytes of remote records in the cache", &counts.cache_bytes),
@@ -118,7 +118,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
     for (name, help, counter) in [
         (
             "ottla_remote_resumed_partitions_total",
-            "Leaders that were behind the bucket",
+            "Leaders whose log was behind remote storage",
             &counts.resumed_partitions,
         ),
         (
@@ -128,7 +128,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         ),
         ("ottla_remote_cache_hits_total", "Remote reads from the cache", &counts.cache_hits),
         ("ottla_remote_cache_misses_total", "Remote reads that needed a download", &counts.cache_misses),
-        ("ottla_remote_damaged_objects_total", "Objects found missing or damaged", &counts.damaged),
+        ("ottla_remote_damaged_objects_total", "Objects found missing or corrupt", &counts.damaged),
         (
             "ottla_remote_throttled_fetches_total",
             "Remote reads above the fetch quota",

@@ -1,4 +1,4 @@
-//! Revocation lists of the listeners.
+//! Metrics of the listeners' certificate revocation lists.
 
 use ottla_metrics::{RevocationState, Text};
 use ottla_types::Clock;

@@ -7,7 +7,7 @@ use ottla_replica_manager::ReplicaManager;
 
 use crate::Detail;
 
-/// Kinds of traffic whose rates are written. kafka-ui shows them.
+/// Kinds of traffic that are also exported as rates, because kafka-ui shows them.
 const RATED: [Flow; 3] = [Flow::BytesIn, Flow::BytesOut, Flow::MessagesIn];
 
 /// Kinds of traffic that Kafka shows only for the whole broker.
@@ -43,7 +43,7 @@ impl TopicRates {
         }
     }
 
-    /// Returns the bytes per second that a topic receives and sends, as averages of a minute.
+    /// Returns the incoming and outgoing bytes per second of a topic, as one-minute averages.
     pub(crate) fn bytes(&self, topic: &str) -> [f32; 2] {
         self.topics.get(topic).map_or([0.0; 2], |rates| [0, 1].map(|at| rates[at].averages()[0] as f32))
     }

@@ -1,10 +1,11 @@
-//! Facts about brokers of Apache Kafka, which give no reports.
+//! Collects diagnosis input for Apache Kafka brokers, which do not provide Ottla's reports.
 
 use ottla_balancer_core::{Cluster, Dir, Topic};
 use ottla_diagnosis::{Broker, Facts, Placement};
 use ottla_report::{Disk, Report, TopicState};
 
-/// Lets the brokers that the metadata knows as Kafka's count as running.
+/// Gives an empty report to each broker that the metadata identifies as Apache Kafka, so that it counts as
+/// running.
 pub(crate) fn mark(facts: &mut Facts) {
     let Some(layout) = &facts.layout else { return };
     for broker in facts.brokers.iter_mut().filter(|broker| layout.foreign.contains(&broker.id)) {
@@ -13,10 +14,10 @@ pub(crate) fn mark(facts: &mut Facts) {
     }
 }
 
-/// Fills the gaps in the facts from the answers to Kafka's admin requests.
+/// Completes `facts` for Apache Kafka brokers, using the responses to standard admin requests.
 pub fn add_foreign(facts: &mut Facts, cluster: &Cluster) {
     for broker in facts.brokers.iter_mut().filter(|broker| !broker.is_fenced) {
-        // Only Ottla tells its view of the network.
+        // Only Ottla brokers report their view of the network.
         let is_own = facts.network.iter().any(|it| it.id == broker.id);
         if is_own || (facts.reports.contains_key(&broker.id) && !broker.is_foreign) {
             continue;

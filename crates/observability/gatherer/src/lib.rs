@@ -1,7 +1,7 @@
-//! Asks a cluster for the facts of its diagnosis, with the permissions of one user (ADR 0067).
+//! Collects the input of the diagnosis from a cluster, with the permissions of one user (ADR 0067).
 //!
-//! The console and `ottla cluster status` both call [`gather`]. A question without an answer leaves a gap in
-//! the facts, which `ottla-diagnosis` reports.
+//! The console and `ottla cluster status` both call [`gather`]. If a request gets no response, its data is
+//! missing from the result, and `ottla-diagnosis` reports that.
 
 mod foreign;
 mod logs;
@@ -19,16 +19,16 @@ use ottla_report::{Report, part};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _};
 use tokio::time::timeout;
 
-/// The parts of reports that the findings on nodes, disks and partitions need.
+/// The report sections needed for findings about nodes, disks and partitions.
 pub const CLUSTER: i32 = part::STATES | part::DISKS;
-/// The parts of reports that the findings on groups need.
+/// The report sections needed for findings about groups.
 pub const GROUPS: i32 = part::GROUPS | part::PLACES;
 
-/// Longest wait for a step that needs a controller or a coordinator. Afterwards, its facts are unknown.
+/// Timeout for a step that needs a controller or a coordinator. If it expires, the step's data stays unknown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the registered brokers, and the facts for these parts of reports. `name` limits them to one topic
-/// or group. The facts lack the [`controllers`].
+/// Returns the registered brokers, and the diagnosis input for the report sections in `parts`. `name`
+/// restricts it to one topic or group. The result does not include the [`controllers`].
 ///
 /// # Errors
 /// No broker answers.
@@ -67,7 +67,8 @@ pub fn gather<'a>(
     })
 }
 
-/// Asks the active controller. Call it last: without one, later requests wait behind this one.
+/// Queries the active controller for the state of the quorum. Call it last, because if there is no active
+/// controller, later requests queue up behind this one.
 pub async fn controllers(client: &Client) -> Controllers {
     let first = match timeout(STEP_TIMEOUT, client.quorum()).await {
         Ok(Ok(quorum)) => quorum,
@@ -93,7 +94,8 @@ async fn reports(
     join_all(asked).await.into_iter().flatten().collect_tree()
 }
 
-/// Prefers the broker that has listed the nodes, so that both answers come from the same metadata.
+/// Requests the states of all topics. It prefers the broker that listed the nodes, so that both responses are
+/// based on the same metadata.
 async fn layout(client: &Client, facts: &Facts) -> Option<Report> {
     let request = OttlaReportRequest { parts: part::STATES, ..Default::default() };
     let ask = |to| client.report(to, request.clone(), CALL_TIMEOUT);

@@ -1,4 +1,5 @@
-//! Asks the leaders what waits at the offsets of groups. Groups at the same offset share one probe.
+//! Asks partition leaders for the next record at each group's offset. Groups at the same offset share one
+//! probe.
 
 use std::{
     cell::RefCell,
@@ -25,7 +26,8 @@ pub(crate) async fn add(client: &Client, facts: &mut Facts) {
     facts.logs = logs.into_inner();
 }
 
-/// Returns empty tables with room for all answers. A table that grows takes twice the memory.
+/// Returns empty tables with enough capacity for all results, because a table that has to grow takes twice
+/// the memory.
 fn tables_for(groups: &Groups<'_>) -> Logs {
     let mut counts: HashMap<&str, usize> = HashMap::new();
     for (topic, places) in groups.listed().flat_map(|group| &group.places) {
@@ -34,9 +36,10 @@ fn tables_for(groups: &Groups<'_>) -> Logs {
     counts.into_iter().map(|(topic, count)| (topic.to_owned(), HashMap::with_capacity(count))).collect()
 }
 
-/// Returns the probes for a leader, with repetitions. A list of all would take as much memory as the answers.
+/// Returns the probes for a leader, including duplicates. They are generated lazily, because a full list
+/// would take as much memory as the results.
 fn probes<'a>(groups: &Groups<'a>, leader: NodeId) -> impl Iterator<Item = Probe<'a>> {
-    // A leader's time may not suffice for all, so groups with members come first.
+    // The leader may run out of time before it has handled all probes, so groups with members come first.
     let active = groups.listed().filter(|group| group.members > 0);
     let idle = groups.listed().filter(|group| group.members == 0);
     let positions = active.chain(idle).flat_map(|group| groups.positions(group));
@@ -44,7 +47,7 @@ fn probes<'a>(groups: &Groups<'a>, leader: NodeId) -> impl Iterator<Item = Probe
     led.map(|position| (position.topic, position.place.partition, position.place.offset))
 }
 
-/// Takes the probes for one request, each once. Those with an answer are left out.
+/// Takes the probes for the next request, skipping duplicates and those that already have a result.
 fn next_part<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<Probe<'a>> {
     let has_answer = |&(topic, partition, offset): &Probe<'_>| {
         logs.get(topic).is_some_and(|table| table.contains_key(&(partition, offset)))
@@ -70,7 +73,7 @@ async fn ask(client: &Client, leader: NodeId, groups: &Groups<'_>, logs: &RefCel
     }
 }
 
-/// Finds the transactional ids of the old transactions at which groups wait.
+/// Finds the transactional ids of the long-running transactions that block groups.
 pub(crate) async fn name_transactions(client: &Client, facts: &mut Facts) {
     let producers = facts.logs.values().flat_map(HashMap::values).filter_map(|log| match log.next {
         Next::Record { producer, age_ms: None | Some(PATIENCE_MS..), .. } => producer,

@@ -1,4 +1,4 @@
-//! The facts about share groups that the leaders of their partitions lack.
+//! Collects the information about share groups that their partition leaders do not have.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,12 +13,14 @@ use tokio::time::timeout;
 
 use crate::STEP_TIMEOUT;
 
-/// Bytes of a shared topic's dead letters that are read for one queue. Beyond them, its count stays a bound.
+/// Maximum bytes read for one queue from a dead letter topic that several queues share. If there are more,
+/// the queue's count remains an upper bound.
 const READ_BYTES: usize = 1 << 20;
 
 /// Adds the stored progress of share partitions that their leaders have not loaded.
 ///
-/// A leader notices a reset only within a minute. So a named group without members is always asked.
+/// A leader can take up to a minute to notice an offset reset. The stored progress is therefore always
+/// queried if a single group was requested (`is_named`) and it has no members.
 pub(crate) async fn add_stored(client: &Client, facts: &mut Facts, is_named: bool) {
     let groups = Groups::of(facts);
     let may_be_reset = is_named && groups.listed().all(|group| group.members == 0);
@@ -30,7 +32,7 @@ pub(crate) async fn add_stored(client: &Client, facts: &mut Facts, is_named: boo
                 .any(|it| it.queue.is_none() && facts.reports.contains_key(&it.place.leader))
     });
     let mut stored = Vec::new();
-    // A client has one connection for coordinators, so the questions follow each other.
+    // A client has only one connection to coordinators, so the requests are sent one after another.
     let asked = async {
         for group in unloaded {
             for (at, progress) in client.share_progress(&group.id).await.unwrap_or_default() {
@@ -49,7 +51,8 @@ pub(crate) async fn add_stored(client: &Client, facts: &mut Facts, is_named: boo
     facts.stored_queues = stored;
 }
 
-/// Removes the leaders' reports on queues whose stored start differs. True if there were any.
+/// Removes the leaders' reports on share partitions whose start offset differs from the stored one. Returns
+/// true if it removed any.
 pub(crate) fn drop_outdated(facts: &mut Facts) -> bool {
     if facts.reports.values().flat_map(|report| &report.groups).any(|group| group.members > 0) {
         return false;
@@ -64,7 +67,8 @@ pub(crate) fn drop_outdated(facts: &mut Facts) -> bool {
     facts.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
 }
 
-/// Counts the dead letters of each queue. Only topics with records need questions for each group.
+/// Counts the dead letters of each queue. A request per group is only needed if the dead letter topic has
+/// records.
 pub(crate) async fn count_dead_letters(client: &Client, facts: &mut Facts) {
     let queues = facts.reports.values().flat_map(|report| &report.queues);
     let topics: HashMap<_, _> =
@@ -88,7 +92,7 @@ pub(crate) async fn count_dead_letters(client: &Client, facts: &mut Facts) {
     _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
 }
 
-/// Clears the count of each queue that has only the dead letters of other queues in its topic.
+/// Sets the count of a queue to 0 if all dead letters in its topic belong to other queues.
 pub(crate) async fn drop_foreign_letters(client: &Client, facts: &mut Facts) {
     let unsure = Groups::of(facts).with_unproven_letters();
     let access = Access { client, fetcher: client, record_limit: READ_BYTES, stops: &|| false };
@@ -107,11 +111,12 @@ pub(crate) async fn drop_foreign_letters(client: &Client, facts: &mut Facts) {
     _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
 }
 
-/// Tells for each topic whether it has records. Omits topics for which that is unknown.
+/// Returns for each topic whether it has records. Topics for which that is unknown are omitted.
 async fn have_records(client: &Client, names: &[&str]) -> HashMap<String, bool> {
     let Ok(topics) = client.named_topics(names).await else { return HashMap::new() };
     let mut filled = HashMap::new();
-    // Errors lack the names of their topics. A topic that does not exist has no records.
+    // The errors do not name their topics. If all of them say that the topic does not exist, every topic
+    // starts out as empty.
     if topics
         .iter()
         .filter_map(|it| it.as_ref().err())

@@ -1,8 +1,8 @@
 //! The tables of Kafka 4.4's APIs and Ottla's private APIs: keys, names, versions, header versions and
 //! listeners.
 //!
-//! The tables list every version that has a format. A broker advertises only those that its handlers
-//! implement.
+//! The tables list every version whose wire format is defined. A broker advertises only those that its
+//! handlers implement.
 
 pub use crate::{generated::api_table::*, private::generated::api_table::*};
 
@@ -13,9 +13,9 @@ pub struct Api {
     pub key: i16,
     /// Kafka's name of the API, such as `ListOffsets`.
     pub name: &'static str,
-    /// The lowest version with a format.
+    /// The lowest defined version.
     pub min: i16,
-    /// The highest version with a format.
+    /// The highest defined version.
     pub max: i16,
     /// True if the highest version is unstable. Kafka advertises it only with `unstable.api.versions.enable`.
     pub latest_unstable: bool,
@@ -28,7 +28,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// True if `version` has a format.
+    /// True if `version` is defined.
     pub const fn has(&self, version: i16) -> bool {
         self.min <= version && version <= self.max
     }

@@ -110,7 +110,7 @@ fn request_frame(
     frame(key, version, &header, tags, body)
 }
 
-/// A message of any type. With it, the code for frames is compiled only once.
+/// A type-erased message, which lets the framing code be compiled only once.
 trait Body {
     fn size(&self, version: i16) -> anyhow::Result<usize>;
     fn write(&self, out: &mut BytesMut, version: i16) -> anyhow::Result<()>;

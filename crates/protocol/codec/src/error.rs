@@ -6,7 +6,7 @@ use crate::guard::GuardError;
 /// them.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The header of the frame is truncated or malformed. The text names the place.
+    /// The header of the frame is truncated or malformed. The text says where.
     #[error("malformed header: {0}")]
     Head(&'static str),
     /// No API or record type has this key.
@@ -20,7 +20,7 @@ pub enum DecodeError {
         /// The requested version.
         version: i16,
     },
-    /// The body has larger lengths than its bytes can hold, or exceeds a limit of Kafka.
+    /// The body declares lengths that exceed its size, or it exceeds one of Kafka's limits.
     #[error("refused before decoding: {0}")]
     Guard(#[from] GuardError),
     /// The body does not match the format of its version.

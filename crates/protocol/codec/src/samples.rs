@@ -1,8 +1,8 @@
-//! Bodies of every message and record in every version, for tests and fuzzers.
+//! Generates sample bodies of every message and record in every version, for tests and fuzzers.
 //!
-//! A body is built from the format that the guard checks, with choices from the caller's random numbers.
-//! Bodies are canonical: after decoding and encoding, the bytes are the same. [`Malformed`] has bodies that
-//! are malformed, but that Kafka can read.
+//! A body is built from the format tables that the guard uses, and the caller's random numbers decide its
+//! contents. Bodies are canonical, which means that decoding and encoding them yields the same bytes. The
+//! exception is [`Malformed`], whose bodies are malformed in ways that Kafka tolerates.
 
 use crate::generated::shapes;
 use crate::guard::{Field, FieldType, MessageShape, Shape};
@@ -59,7 +59,7 @@ pub struct Malformed {
 enum Form {
     Canonical,
     Malformed,
-    /// The canonical form with the meaning of the malformed one.
+    /// The canonical form of what Kafka decodes from the malformed form.
     Replaced,
 }
 
@@ -148,7 +148,7 @@ struct Sample<'a> {
     version: i16,
     flexible: bool,
     form: Form,
-    /// The number of arrays around the current place.
+    /// The number of arrays that enclose the current position.
     depth: u32,
     random: &'a mut dyn FnMut() -> u32,
 }
@@ -224,8 +224,8 @@ impl Sample<'_> {
         }
     }
 
-    /// Writes a number. One byte may be a boolean, so it is 0 or 1. Larger numbers are never the default of
-    /// their field.
+    /// Writes a fixed-size value. A single byte may be a boolean, so it is 0 or 1. Larger values never equal
+    /// the default of their field.
     fn fixed(&mut self, size: u8, fill: Fill) {
         if size == 1 {
             let bit = if fill == Fill::All { 1 } else { self.below(2) };
@@ -279,7 +279,7 @@ impl Sample<'_> {
             let outer = std::mem::take(&mut self.out);
             self.field(field, if fill == Fill::Some { Fill::All } else { fill });
             if matches!(field.kind, FieldType::Struct(_)) && field.may_be_null(self.version) {
-                // In a tagged field, the presence is a varint. There 0 is null.
+                // In a tagged field, the presence flag is a varint in which 0 means null.
                 self.out[0] = 1;
             }
             let value = std::mem::replace(&mut self.out, outer);

@@ -12,7 +12,7 @@ pub fn wire(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Returns the text that Java makes of `bytes`. Valid UTF-8 is not copied.
+/// Decodes `bytes` as Java does. Valid UTF-8 is not copied.
 pub fn read(bytes: Bytes) -> StrBytes {
     StrBytes::from_utf8(bytes.clone()).unwrap_or_else(|_| {
         let mut text = String::new();

@@ -2,8 +2,8 @@
 
 use bytes::{Buf, BufMut};
 
-/// Reads a varint. Returns `None` if it is cut off, or has more than five bytes. As in Kafka, bits beyond 32
-/// are dropped.
+/// Reads a varint. Returns `None` if it is truncated, or has more than five bytes. As in Kafka, bits beyond
+/// 32 are dropped.
 #[inline]
 pub fn get_varint(buf: &mut impl Buf) -> Option<u32> {
     let mut value = 0;

@@ -103,7 +103,7 @@ impl Batch {
     /// Appends the batch to `out` as if its producer were neither idempotent nor transactional.
     ///
     /// # Errors
-    /// [`BatchError::Crc`], because the new checksum would hide damage.
+    /// [`BatchError::Crc`] if the batch is corrupt, because the new checksum would hide the corruption.
     pub fn write_without_producer(&self, out: &mut Vec<u8>) -> Result<(), BatchError> {
         self.verify_crc()?;
         let mut header =
@@ -115,7 +115,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Returns the batch with its present offset and leader epoch, as a follower writes it.
+    /// Returns the batch with its existing offset and leader epoch, as a follower writes it.
     pub fn stamped(&self) -> Stamped {
         self.stamp(self.header.base_offset, self.header.partition_leader_epoch)
     }

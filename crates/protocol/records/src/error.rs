@@ -4,12 +4,12 @@ use crate::compression::{Codec, DecompressError};
 
 /// An error in the bytes of a batch of format 2.
 ///
-/// In a producer's batch, the error becomes a [`crate::Refusal`]. In a log file, it is a fault of the log
-/// dir.
+/// In a producer's batch, the error becomes a [`crate::Refusal`]. In a log file, it is a storage error of the
+/// log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end before the batch does.
-    #[error("the batch needs {needed} bytes and {have} are left")]
+    #[error("the batch needs {needed} bytes, but only {have} remain")]
     Truncated {
         /// Size of the header, or of the whole batch if its header is complete.
         needed: usize,
@@ -19,11 +19,11 @@ pub enum BatchError {
     /// The length field is smaller than a header, or negative.
     #[error("a batch cannot have a length field of {0}")]
     Length(i32),
-    /// The batch has another format than 2.
-    #[error("magic {0} is not a batch of format 2")]
+    /// The magic byte is not 2.
+    #[error("unsupported magic byte {0}, expected 2")]
     Magic(i8),
     /// The checksum is wrong.
-    #[error("CRC-32C is {computed:#010x} and the header says {stored:#010x}")]
+    #[error("CRC-32C is {computed:#010x}, but the header says {stored:#010x}")]
     Crc {
         /// Checksum in the header.
         stored: u32,
@@ -84,16 +84,16 @@ pub enum BatchError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// The length of the record, or a length inside it, exceeds the available bytes.
-    #[error("a length goes past the end")]
+    #[error("a length exceeds the remaining bytes")]
     PastEnd,
     /// A variable-length number has too many bytes for its type.
     #[error("a varint is too long")]
     Varint,
     /// The record is shorter or longer than its length field says.
-    #[error("the fields do not fill the record's length")]
+    #[error("the record's length does not match its fields")]
     Size,
     /// The header count is negative, or too large for the size of the record.
-    #[error("the header count is impossible")]
+    #[error("the header count is invalid")]
     HeaderCount,
     /// A header's key has a negative length.
     #[error("a header key has a negative length")]

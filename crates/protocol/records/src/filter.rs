@@ -1,4 +1,4 @@
-//! Removes records from a batch, for log compaction. Offsets, producer fields and codec stay.
+//! Removes records from a batch, for log compaction. Offsets, producer fields and codec are preserved.
 
 use crate::{
     compression::{Codec, Encoder},
@@ -9,14 +9,14 @@ use crate::{
     varint,
 };
 
-/// Result of [`BatchFilter::choose`]: how many records of a batch stay.
+/// Result of [`BatchFilter::choose`]: how many records of a batch are retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// Number of records that stay.
+    /// Number of retained records.
     pub kept: i32,
     /// Number of records that are removed.
     pub removed: i32,
-    /// True if a record that stays is a tombstone, which has no value.
+    /// True if a retained record is a tombstone.
     pub has_tombstone: bool,
 }
 
@@ -26,20 +26,21 @@ const GROUP: usize = 64;
 /// Chooses records of a batch, and writes a batch with only these. It reuses its memory from batch to batch.
 #[derive(Debug, Default)]
 pub struct BatchFilter {
-    /// One bit per record, set if the record stays.
+    /// One bit per record, set if the record is retained.
     kept: Vec<u64>,
     /// The first fields of a record, up to its timestamp.
     start: Vec<u8>,
 }
 
 impl BatchFilter {
-    /// Chooses the records that stay. `note` extracts the data that the decision needs from a record. `keep`
-    /// gets this data for up to 64 records at once, so that their look-ups can overlap. `keep` returns a bit
-    /// for each record, see [`kept_bits`]. `payload` is the batch without its header. Records of more than
-    /// `limit` bytes are refused.
+    /// Chooses the records to retain. `note` extracts from each record the data that the decision needs.
+    /// `keep` receives this data for up to 64 records at once, so that their lookups can overlap, and returns
+    /// a bit for each record (see [`kept_bits`]). `payload` is the batch without its header. Records of more
+    /// than `limit` bytes are refused.
     ///
     /// # Errors
-    /// [`BatchError::Crc`] if the batch is damaged: a wrong key could remove records of another key.
+    /// [`BatchError::Crc`] if the batch is corrupt, because a corrupt key could remove the records of another
+    /// key.
     /// Otherwise as [`Records::try_next`](crate::Records::try_next).
     pub fn choose<T>(
         &mut self,

@@ -11,8 +11,9 @@
 //! * [`BatchBuilder`] writes batches, [`BatchFilter`] removes records from them, and [`compression`] has the
 //!   codecs.
 //!
-//! All input is hostile. Every length is checked before it is used, and no unchecked number allocates memory.
-//! Compressed batches are read in chunks, so a decompression bomb costs limited time and no memory.
+//! All input is treated as hostile: every length is checked before it is used, and no allocation is sized by
+//! an unchecked number. Compressed batches are read in chunks, so a decompression bomb costs only limited
+//! time and no extra memory.
 
 mod batch;
 mod builder;

@@ -12,8 +12,9 @@ use crate::{
 /// can send them only compressed, because `socket.request.max.bytes` is smaller.
 pub const DEFAULT_RECORD_LIMIT: usize = 128 << 20;
 
-/// Returns the maximum size in bytes of a record that this process decompresses into memory. With four times
-/// the memory for decompression, a node allows an eighth of its budget.
+/// Returns the maximum size in bytes of a record that this process decompresses into memory. On a node with
+/// little memory, it is four times the memory pool for decompression, which is an eighth of the memory
+/// budget.
 pub fn record_limit() -> usize {
     DEFAULT_RECORD_LIMIT.min(crate::compression::memory_limit().saturating_mul(4))
 }
@@ -86,7 +87,8 @@ impl<'a> Records<'a> {
     /// Skips the next record if [`try_next`](Self::try_next) would refuse its size, and returns its entry.
     ///
     /// # Errors
-    /// As `try_next`. [`BatchError::TooLarge`] then means a block of the codec, which cannot be skipped.
+    /// As `try_next`. Here [`BatchError::TooLarge`] means that a compressed block is too large, which cannot
+    /// be skipped.
     pub fn skip_large(&mut self) -> Result<Option<Entry>, BatchError> {
         if !self.cursor.is_compressed()
             || self.cursor.index == self.cursor.count
@@ -141,7 +143,8 @@ impl<'a> Entries<'a> {
         Ok(Self { base: cursor.base(), cursor })
     }
 
-    /// Lets the decompressed bytes go back to the kernel at the end. Call it before the first read.
+    /// Decompresses into a separate memory mapping, which is returned to the kernel when the reader is
+    /// dropped. Call it before the first read.
     pub(crate) fn use_own_mapping(&mut self) {
         if let Source::Stream(stream) = &mut self.cursor.source {
             stream.window = crate::compression::Buffer::mapped();
@@ -207,7 +210,7 @@ impl<'a> Entries<'a> {
             if index == self.cursor.count {
                 return self.cursor.end();
             }
-            // A record that is found is complete in the window, so the next round reads it.
+            // If `locate` succeeds, the record is complete in the window, and the next iteration reads it.
             if self.cursor.locate(hold)?.is_none() {
                 each(index, Entry::new(base, skip::large_record(&mut self.cursor)?), None);
             }

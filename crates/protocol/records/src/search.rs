@@ -1,26 +1,32 @@
-//! Looks for timestamps in a stored batch, within the memory that the caller gives (ADR 0071).
+//! Searches a stored batch for timestamps, within a memory limit that the caller controls (ADR 0071).
+//!
+//! A compressed batch can need much more memory than its size. The search therefore asks the caller for
+//! memory before each attempt, and retries with a larger limit if a compressed block does not fit. If the
+//! caller refuses, the search returns an approximate result from the batch header.
 
 use crate::{
     Batch, BatchError, BatchHeader, Codec, Entries, Entry, NO_TIMESTAMP, compression, source::BLOCK_MIN,
 };
 
-/// Growth of the limit for a codec's blocks from one attempt to the next. A frame need not tell its size.
+/// Factor by which the limit for compressed blocks grows from one attempt to the next. Several attempts may
+/// be needed, because a frame does not have to declare its decompressed size.
 const GROWTH: usize = 8;
 
-/// Gets the bytes that a search is about to hold in all. True if the search may do so. Otherwise the search
-/// takes its result from the batch's header.
+/// A callback that receives the total bytes that a search is about to use, and returns true to allow it. If
+/// it returns false, the search takes its result from the batch header.
 pub type Room<'a> = dyn FnMut(usize) -> bool + 'a;
 
 impl BatchHeader {
-    /// Returns the result of [`Batch::first_at`] as far as the header tells it. The offset is never too high.
+    /// Approximates the result of [`Batch::first_at`] from the header alone. The offset may be too low, but
+    /// is never too high.
     pub fn first_at_most(&self, from: i64) -> (i64, i64) {
         (self.base_offset.max(from), self.max_timestamp)
     }
 }
 
 impl Batch {
-    /// Returns offset and timestamp of the first record from the offset `from` on with at least this
-    /// timestamp, in milliseconds.
+    /// Returns the offset and timestamp of the first record whose offset is at least `from`, and whose
+    /// timestamp is at least `timestamp`, in milliseconds.
     ///
     /// # Errors
     /// As [`Batch::records`], and if a record before it is malformed.
@@ -39,7 +45,7 @@ impl Batch {
         Ok(if had_room { found } else { Some(self.header.first_at_most(from)) })
     }
 
-    /// Returns the greatest timestamp from the offset `from` on.
+    /// Returns the largest timestamp among the records whose offset is at least `from`.
     ///
     /// # Errors
     /// As [`Batch::records`], and if a record is malformed.
@@ -54,7 +60,8 @@ impl Batch {
         Ok(if had_room { max } else { self.header.max_timestamp })
     }
 
-    /// Passes entries to `goes_on`, and may repeat them. False if `room` has refused.
+    /// Passes entries to `goes_on` until it returns false. A retry with more memory passes the same entries
+    /// again. Returns false if `room` refused the memory.
     fn search(
         &self,
         room: &mut Room<'_>,

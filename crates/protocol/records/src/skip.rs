@@ -7,7 +7,8 @@ use crate::{
     varint::{self, MAX_VARLONG},
 };
 
-/// Bytes that each header adds to the decompressed size. Skipping a header takes about as long as these.
+/// Bytes charged against the decompression limit for each record header, because skipping a header takes
+/// about as long as decompressing this many bytes.
 const HEADER_COST: u64 = 32;
 
 /// The small fields of a record, without key, value and headers.

@@ -8,7 +8,7 @@ use crate::{
     varint,
 };
 
-/// Size in bytes up to which a block of a codec is never refused.
+/// Lower bound in bytes of the size limit for a codec's blocks.
 pub(crate) const BLOCK_MIN: usize = 1 << 20;
 
 /// The bytes of the records.

@@ -2,12 +2,12 @@
 
 use crate::error::RecordFault;
 
-/// Maximum bytes of a 32-bit number.
+/// Maximum encoded length of a 32-bit number, in bytes.
 const MAX_VARINT: usize = 5;
-/// Maximum bytes of a 64-bit number.
+/// Maximum encoded length of a 64-bit number, in bytes.
 pub(crate) const MAX_VARLONG: usize = 10;
 
-/// Reads a 64-bit number at `*at` and moves `*at` behind it.
+/// Reads a 64-bit number at `*at` and advances `*at` past it.
 #[inline(always)]
 pub(crate) fn read_i64(bytes: &[u8], at: &mut usize) -> Result<i64, RecordFault> {
     // Nearly all lengths and deltas have one or two bytes.
@@ -27,8 +27,8 @@ pub(crate) fn read_i64(bytes: &[u8], at: &mut usize) -> Result<i64, RecordFault>
     }
 }
 
-/// Reads a 32-bit number at `*at` and moves `*at` behind it. As in Kafka, bits above 32 in the fifth byte are
-/// ignored.
+/// Reads a 32-bit number at `*at` and advances `*at` past it. As in Kafka, bits above 32 in the fifth byte
+/// are ignored.
 #[inline(always)]
 pub(crate) fn read_i32(bytes: &[u8], at: &mut usize) -> Result<i32, RecordFault> {
     match bytes.get(*at) {

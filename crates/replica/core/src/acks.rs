@@ -27,9 +27,9 @@ impl<T> WaitingAcks<T> {
     /// Takes the next append that the high watermark has reached, with its end.
     pub fn take_replicated(&mut self, partition: &Partition) -> Option<(Offset, T)> {
         let reached = self.0.front().is_some_and(|(end, _)| *end <= partition.high_watermark());
-        // Kafka can answer NOT_ENOUGH_REPLICAS_AFTER_APPEND here. Ottla need not. The high watermark moves
-        // only while enough replicas are in sync (KIP-966), and the caller acknowledges appends with each
-        // move.
+        // Kafka can return NOT_ENOUGH_REPLICAS_AFTER_APPEND here. Ottla does not need to, because the high
+        // watermark advances only while enough replicas are in sync (KIP-966), and the caller acknowledges
+        // appends each time it advances.
         debug_assert!(!reached || partition.has_min_isr(), "the high watermark moved with too few in sync");
         if reached { self.0.pop_front() } else { None }
     }

@@ -1,14 +1,16 @@
-//! The facts about logs that brokers send to the controller for elections.
+//! The reports about their logs that brokers send to the controller for leader elections.
 //!
-//! Replicas report the logs of partitions without a leader, and the controller elects the most complete log.
+//! When a partition has no leader, each replica reports the offsets and leader epochs of its log in the
+//! broker's heartbeat, so that the controller can elect the most complete log.
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_storage_core::recovery::Loss;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
-/// Tag of a private field in a partition of AlterPartition. The field has a leader epoch in four bytes, which
-/// the log or the bucket has used already. The controller gives the leader a higher one (docs/adr/0041).
+/// Tag of an Ottla-specific field in a partition of AlterPartition. The field holds a four-byte leader epoch
+/// that already occurs in the log or in remote storage, and makes the controller give the leader a higher one
+/// (docs/adr/0041).
 pub const USED_EPOCH_TAG: i32 = 0x4f54;
 
 /// Tag of the field in BrokerHeartbeat that carries the reports. Kafka's controllers ignore it.
@@ -27,7 +29,8 @@ pub struct LogReport {
     pub end: Offset,
     /// The last epochs that have records, each with its first offset. At most [`Self::MAX_EPOCHS`].
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The loss of a broken replica. A salvaged log is reported as closed, because it is no true prefix.
+    /// What an incomplete replica has lost. A salvaged log is reported as closed, because its gap means that
+    /// it is not a prefix of the partition.
     pub loss: Option<Loss>,
 }
 
@@ -40,12 +43,12 @@ impl LogReport {
         self.epochs.last().map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// True if this log has records, and has or has deleted all records of `other`. False if the reports
-    /// cannot show that.
+    /// True if this log is not empty, and every record of `other` is either in this log or was already
+    /// deleted from it. False if the reports are not sufficient to show that.
     ///
-    /// Two logs that have the same epoch at an offset are equal up to there (KIP-101). If this log has
-    /// deleted that offset, it only must not continue with an older epoch, which would show that it has
-    /// missed an unclean election.
+    /// Two logs that have the same epoch at an offset are equal up to that offset (KIP-101). If this log has
+    /// already deleted the last offset of `other`, the only requirement is that it does not continue with an
+    /// older epoch, which would show that it has missed an unclean election.
     pub fn contains(&self, other: &Self) -> bool {
         let epoch_at = |offset| self.epochs.iter().rfind(|(_, first)| *first <= offset).map(|it| it.0);
         if self.start < other.end {
@@ -93,7 +96,7 @@ pub fn encode_reports(reports: &[(TopicPartitionId, LogReport)]) -> Bytes {
     out.into()
 }
 
-/// Decodes the value of the field [`REPORTS_TAG`]. `None` if its version is unknown or it is cut off.
+/// Decodes the value of the field [`REPORTS_TAG`]. `None` if its version is unknown or it is truncated.
 pub fn decode_reports(mut bytes: &[u8]) -> Option<Vec<(TopicPartitionId, LogReport)>> {
     (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
     let mut reports = Vec::new();

@@ -1,7 +1,9 @@
-//! Decides what one fetcher requests from its leader next. Pure: events and time are arguments.
+//! Decides what one replica fetcher requests from its leader next. This module does no I/O: events and the
+//! time are arguments.
 //!
-//! A fetch offset is the follower's acknowledgement. So a request never has an offset beyond the appended
-//! records, and leaves out partitions that are being appended.
+//! The leader takes a fetch offset as the follower's acknowledgement of all earlier records. Therefore a
+//! request never has an offset beyond the appended records, and it leaves out the partitions whose records
+//! are still being appended.
 
 mod backlog;
 mod session;
@@ -15,7 +17,8 @@ pub use backlog::Limits;
 use session::Session;
 pub use session::{PartitionFetch, SessionRequest};
 
-/// First pause after an error, in ms. It doubles with each further error, up to `replica.fetch.backoff.ms`.
+/// Initial backoff after an error, in ms. It doubles with each further error, up to
+/// `replica.fetch.backoff.ms`.
 const FIRST_BACKOFF_MS: i64 = 10;
 /// Minimum time between two interrupted long polls, in ms.
 const INTERRUPT_MS: i64 = 50;
@@ -23,11 +26,12 @@ const INTERRUPT_MS: i64 = 50;
 const THROTTLE_MS: i64 = 100;
 /// Number of errors in a row after which a partition no longer interrupts long polls.
 const MAX_INTERRUPTING_FAILURES: u32 = 6;
-/// Minimum bytes of a response that other tasks append. For fewer, waking them costs more than it gains.
+/// Minimum size in bytes of a response whose appends are handed to other tasks. For a smaller response,
+/// waking those tasks costs more than it saves.
 const HANDED_OVER_MIN: usize = 1 << 20;
 
-/// The log start in the Fetch of a replica that may have to refill. Kafka treats it like -1, an unknown
-/// start.
+/// The log start offset that a replica sends in its Fetch if it may have to resync. Kafka treats it like -1,
+/// an unknown log start.
 pub(crate) const START_BEFORE_REFILL: Offset = -2;
 
 /// End and start of a replica's log.
@@ -39,7 +43,8 @@ pub struct Position {
     pub log_end: Offset,
     /// Epoch of the last record; -1 if there is none.
     pub last_epoch: LeaderEpoch,
-    /// True if the replica may give up its log when the leader answers. It must not join the ISR before.
+    /// True if the replica may have to discard its log when the leader responds. It must not join the ISR
+    /// before that is decided.
     pub must_refill: bool,
 }
 
@@ -49,7 +54,8 @@ enum Stage {
     Ready,
     /// Another task appends the partition's records.
     Appending,
-    /// The log end is not in the leader's local log. The range of the leader's log must be requested first.
+    /// The log end is outside the leader's local log, so the start and end of the leader's log must be
+    /// requested first.
     OutOfRange,
     /// The partition pauses until this time.
     Paused(Millis, Pause),
@@ -71,8 +77,8 @@ enum Pause {
 #[derive(Clone, Debug)]
 struct Partition {
     leader_epoch: LeaderEpoch,
-    /// The position that requests report. The leader relies on its log start, so that one grows only after a
-    /// sync.
+    /// The position that requests report. The leader relies on the reported log start, so the log start
+    /// advances here only after it has been synced.
     position: Position,
     stage: Stage,
     /// Errors since the last progress.
@@ -82,7 +88,7 @@ struct Partition {
 }
 
 impl Partition {
-    /// Takes over a position, except for a higher log start. Returns the position before.
+    /// Adopts `position`, but does not advance the log start. Returns the previous position.
     fn move_to(&mut self, position: Position) -> Position {
         let log_start = position.log_start.min(self.position.log_start);
         std::mem::replace(&mut self.position, Position { log_start, ..position })
@@ -111,7 +117,7 @@ pub enum Step {
     Fetch(SessionRequest),
 }
 
-/// Decision about a partition of a response.
+/// What to do with one partition of a Fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Ignore the partition: its data is for an earlier assignment, or the core handles its error.
@@ -129,7 +135,8 @@ pub struct Core {
     ready: usize,
     out_of_range: BTreeSet<TopicPartitionId>,
     paused: BTreeSet<(Millis, TopicPartitionId)>,
-    /// Partitions whose position may not be on disk. `None` if requests may report such positions.
+    /// Partitions that must be synced before a request reports their position. `None` if requests may report
+    /// unsynced records.
     unsynced: Option<BTreeSet<TopicPartitionId>>,
     limits: Limits,
     backlog: Backlog,
@@ -142,7 +149,8 @@ pub struct Core {
     wait_until: Option<Millis>,
     /// Failed requests in a row.
     failures: u32,
-    /// True if the current request lacks a partition that is worth an interruption.
+    /// True if a partition that is missing from the current request has become ready, and justifies
+    /// interrupting the long poll.
     left_out: bool,
     interrupted: Millis,
     last_request: Millis,
@@ -173,8 +181,8 @@ impl Core {
         }
     }
 
-    /// Lets requests report only records that are on disk, if `always` is true. The leader counts a record as
-    /// replicated once a request reports it.
+    /// If `always` is true, requests report only records that are synced to disk. This matters because the
+    /// leader counts a record as replicated as soon as a request reports it.
     #[must_use]
     pub fn syncing(self, always: bool) -> Self {
         Self { unsynced: always.then(BTreeSet::new), ..self }
@@ -241,8 +249,9 @@ impl Core {
             }
             Stage::Failed => {}
         }
-        // A throttled partition waits for the next request instead of interrupting the current one. So does
-        // an appended one, because the leader answers that request at once.
+        // A partition whose throttling ends waits for the next request instead of interrupting the current
+        // one. So does a partition whose append has finished, because a request that leaves it out is
+        // answered without waiting.
         let patient = matches!(partition.stage, Stage::Paused(_, Pause::Throttled) | Stage::Appending);
         partition.stage = stage;
         match stage {
@@ -284,7 +293,7 @@ impl Core {
         }
     }
 
-    /// Notes how many records below the leader's high watermark a replica lacks.
+    /// Records by how many records a replica lags behind the leader's high watermark.
     pub fn set_lag(&mut self, key: &TopicPartitionId, lag: i64) {
         if let Some(partition) = self.partitions.get_mut(key) {
             partition.lag = lag;
@@ -341,8 +350,8 @@ impl Core {
         SessionRequest { partition_max_bytes, max_bytes: self.limits.response(), is_ahead, ..request }
     }
 
-    /// Notes the bytes of each partition with records in a response. Returns true if other tasks should
-    /// append them, after [`hand_over`](Self::hand_over).
+    /// Records how many bytes a response had for each partition with records. Returns true if the caller
+    /// should pass them to other tasks for appending, after calling [`hand_over`](Self::hand_over).
     pub fn received(
         &mut self,
         sizes: &[(TopicPartitionId, usize)],
@@ -353,14 +362,15 @@ impl Core {
         is_large && (self.fetches_ahead() || self.limits.appenders.min(sizes.len()) > 1)
     }
 
-    /// True if the next request need not wait until the backlogs in the latest response are appended. If
-    /// requests need a sync, they wait, so that all partitions of a response share that sync.
+    /// True if the next request can be sent while the lagging partitions of the latest response are still
+    /// being appended. This is never the case if requests need a sync, so that all partitions of a response
+    /// can share one sync.
     fn fetches_ahead(&self) -> bool {
         self.unsynced.is_none() && self.backlog.fills_another_response(&self.limits)
     }
 
-    /// Notes that another task appends a partition's records. That task reports the result in the usual way.
-    /// Returns true if the next request waits for it.
+    /// Records that another task is appending a partition's records. That task reports the result through the
+    /// same methods as the fetcher itself. Returns true if the next request waits for this append.
     pub fn hand_over(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch) -> bool {
         if self.in_epoch(key, leader_epoch).is_none() {
             return false;
@@ -376,8 +386,8 @@ impl Core {
         !self.awaited.is_empty()
     }
 
-    /// Returns the time at which the current long poll may be interrupted for another partition. `None` if
-    /// there is none.
+    /// Returns the time at which the current long poll may be interrupted in order to add a partition. `None`
+    /// if no partition is waiting to be added.
     pub fn interrupt_at(&mut self, now: Millis) -> Option<Millis> {
         self.resume(now);
         let earliest = self.interrupted.plus(INTERRUPT_MS).max(now);
@@ -387,18 +397,18 @@ impl Core {
         self.paused.first().map(|(until, _)| earliest.max(*until))
     }
 
-    /// True if the current long poll lacks a partition that is worth an interruption.
+    /// True if a partition that is missing from the current long poll justifies interrupting it.
     pub fn is_left_out(&self) -> bool {
         self.left_out
     }
 
-    /// Notes that the current long poll was interrupted.
+    /// Records that the current long poll was interrupted.
     pub fn interrupted(&mut self, now: Millis) {
         self.interrupted = now;
         self.session.reset();
     }
 
-    /// Notes that the leader sent no valid response. The next request waits.
+    /// Records that the leader sent no valid response, and backs off before the next request.
     pub fn unanswered(&mut self, now: Millis) {
         self.session.reset();
         self.back_off(now);
@@ -419,8 +429,8 @@ impl Core {
         if valid {
             self.failures = 0;
         } else {
-            // One error is normal: the leader has ended the session. So only a second error in a row delays
-            // the next request.
+            // A single error is normal, because the leader may have closed the session. Only a second error
+            // in a row delays the next request.
             if self.failures > 0 {
                 self.back_off(now);
             }
@@ -429,7 +439,7 @@ impl Core {
         valid
     }
 
-    /// Decides about a partition of a response, and handles its error.
+    /// Decides whether to apply one partition of a response, and handles its error code.
     pub fn check(&mut self, key: &TopicPartitionId, error: ErrorCode, now: Millis) -> Verdict {
         let Some(partition) = self.partitions.get(key) else { return Verdict::Ignore };
         let sent = self.session.remembered(key).copied();
@@ -458,8 +468,8 @@ impl Core {
         self.enter(*key, Stage::Paused(until, reason));
     }
 
-    /// Pauses a partition whose response could not be applied, or only in part. Earlier failures are
-    /// forgotten only if the log has grown. Otherwise the same error would always look like the first one.
+    /// Pauses a partition whose response could not be applied, or only in part. The backoff is reset only if
+    /// the log has grown, because otherwise a repeated error would always count as the first one.
     pub fn stuck(
         &mut self,
         key: &TopicPartitionId,
@@ -480,7 +490,7 @@ impl Core {
         self.enter(*key, Stage::Failed);
     }
 
-    /// Notes the replica's position after it has applied a response from this leader epoch.
+    /// Records the replica's position after it has applied a response from this leader epoch.
     pub fn progressed(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, position: Position) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
         partition.failures = 0;
@@ -496,7 +506,8 @@ impl Core {
         }
     }
 
-    /// Notes the position after a response that has told it to truncate. True if the log has changed.
+    /// Records the replica's position after a response has told it to truncate. Returns true if the log end
+    /// has changed.
     pub fn corrected(
         &mut self,
         key: &TopicPartitionId,
@@ -514,15 +525,15 @@ impl Core {
         has_moved
     }
 
-    /// Notes that the replica's log start is on disk, so that requests may report it.
+    /// Records that the replica's log start is on disk, so that requests may report it.
     pub fn log_start_synced(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, start: Offset) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
         partition.position.log_start = start;
         self.session.touch(*key);
     }
 
-    /// Notes the position after the log was brought into the leader's range. If the position is the same as
-    /// before, the partition pauses.
+    /// Records the replica's position after its log was adjusted to the leader's offset range. If the
+    /// position has not changed, the partition pauses.
     pub fn located(
         &mut self,
         key: &TopicPartitionId,
@@ -541,7 +552,7 @@ impl Core {
         self.enter(*key, Stage::Ready);
     }
 
-    /// Finds a partition, unless it is followed in another leader epoch by now.
+    /// Returns the partition, unless it has since been assigned with another leader epoch.
     fn in_epoch(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch) -> Option<&mut Partition> {
         self.partitions.get_mut(key).filter(|partition| partition.leader_epoch == leader_epoch)
     }

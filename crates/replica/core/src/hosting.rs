@@ -1,4 +1,5 @@
-//! Decides which logs and copies a broker gives up, and for which it vouches.
+//! Decides which logs and future logs a broker may delete, and which replicas matter for its claim of a clean
+//! shutdown.
 
 use std::sync::Arc;
 
@@ -8,20 +9,21 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicP
 
 use crate::Partition;
 
-/// The reason why a replica ends.
+/// The reason why a replica is removed from this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
     /// Its topic was deleted.
     Deleted,
-    /// A later state of its partition has other replicas.
+    /// A later partition epoch assigns the partition to other brokers.
     Reassigned,
-    /// The image merely lacks it. The image may come from controllers that have started from old disks.
+    /// The image lacks the replica, but shows neither a deletion nor a reassignment. This can happen if the
+    /// controllers were started from outdated disks.
     Absent,
 }
 
 impl Removal {
-    /// Returns the reason why `image` ends a replica on `node`. `None` if it stays. `before` is its topic in
-    /// the previous image.
+    /// Returns the reason why `image` removes a replica from `node`, or `None` if the replica stays. `before`
+    /// is its topic in the previous image.
     pub fn of(
         node: NodeId,
         id: TopicPartitionId,
@@ -40,7 +42,8 @@ impl Removal {
         }
     }
 
-    /// True if the log is deleted. Without evidence, it stays as a stray.
+    /// True if the log is deleted. Without evidence of a deletion or reassignment, it is kept as a stray
+    /// directory.
     pub fn deletes_log(self) -> bool {
         self != Self::Absent
     }
@@ -54,8 +57,8 @@ impl Removal {
     }
 }
 
-/// True if the controller may still elect the replica on `node`. If its log is damaged, the broker must not
-/// claim a clean shutdown.
+/// True if the controller may still elect the replica on `node`. If the log of such a replica is corrupt, the
+/// broker must not claim a clean shutdown.
 pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, image: &Image) -> bool {
     // The broker epoch is the offset of the registration in the metadata log. An older image may lack the
     // partition.
@@ -63,30 +66,31 @@ pub fn may_be_elected(node: NodeId, broker_epoch: i64, name: &TopicPartition, im
     is_old || image.partition(&name.topic, name.partition).is_some_and(|it| it.is_eligible(node))
 }
 
-/// Returns whether a refill has replaced all records of the old log, whose last epoch and end are `old`.
+/// Returns whether a resync has replaced all records of the old log, whose last epoch and end are `old`.
 /// Returns `None` until the replica is eligible to lead again.
 ///
-/// Two logs that have the same epoch at an offset are equal up to there (KIP-101). So the old log can have
-/// other records only if they were never committed, or if an election has given them up.
+/// Two logs that have the same epoch at an offset are equal up to that offset (KIP-101). The old log can
+/// therefore have additional records only if they were never committed, or if an election has discarded them.
 pub fn has_replaced(partition: &Partition, is_eligible: bool, old: EpochEnd) -> Option<bool> {
     let end = old.end_offset;
     let has_last = end <= partition.log_end() && partition.epochs().epoch_of(end - 1) == Some(old.epoch);
     (is_eligible && partition.loss().is_none()).then_some(has_last || end <= partition.log_start())
 }
 
-/// The fate of an unfinished copy that a start finds beside its log (KIP-113).
+/// What to do with a future log, the unfinished copy of a move between log directories, that is found at
+/// startup (KIP-113).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundCopy {
-    /// The move goes on.
+    /// Continue the move.
     Continue,
-    /// The copy stays as a stray, because it may have the records that the log has lost.
+    /// Keep the copy as a stray directory, because it may have the records that the log has lost.
     PutAside,
-    /// The log has all records, and the copy is useless.
+    /// Delete the copy, because the move cannot continue with it and the log has all records.
     Delete,
 }
 
 impl FoundCopy {
-    /// Decides the fate. `is_of_log` is true if the copy has the log's topic id.
+    /// Decides what to do with the copy. `is_of_log` is true if the copy has the log's topic id.
     pub fn of(log_has_loss: bool, copy_has_loss: bool, is_of_log: bool, is_in_other_dir: bool) -> Self {
         match (log_has_loss, is_of_log && is_in_other_dir && !copy_has_loss) {
             (true, _) => Self::PutAside,
@@ -96,8 +100,8 @@ impl FoundCopy {
     }
 }
 
-/// Returns the first offset, from `start` on, whose leader epoch differs.
-/// The copy of a log in another log dir is truncated there.
+/// Returns the first offset, from `start` on, at which a future log and its source log have different leader
+/// epochs. The future log is truncated there.
 pub fn first_difference(
     copy: &[(LeaderEpoch, Offset)],
     log: &[(LeaderEpoch, Offset)],

@@ -1,4 +1,13 @@
-//! One replica of a partition: its role, its appends, and its watermarks.
+//! The state machine of one replica of a partition: its role, its appends, and its watermarks.
+//!
+//! [`Partition`] receives each [`Event`] and append, and returns the work for the driver as [`Effects`]. The
+//! submodules add the rules for special situations:
+//!
+//! - `comparison`: finding where a follower's log diverges from the leader's.
+//! - `restart`: a replica that has crashed or lost records.
+//! - `remote`: a log whose older records are in remote storage.
+//! - `held`: a pending leader, which compares its log with remote storage before it serves clients.
+//! - `mirrored`, `switch`: a mirrored partition, and its cutover.
 
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NO_PRODUCER_ID, NodeId, Offset, ProducerEpoch, ProducerId,
@@ -47,9 +56,10 @@ pub struct Partition {
     verifications: OnDemand<Verifications>,
     /// True from a crash of the broker, or an unclean election, until the replica has caught up or leads.
     unclean: bool,
-    /// True if the replica has caught up, started from a leader's remote records, or led since it was opened.
+    /// True if the replica has caught up, has started from a remote prefix that its leader chose, or has led
+    /// since it was opened.
     is_proven: bool,
-    /// True while the disk may lack the end of this replica's loss.
+    /// True while the disk may still record a loss that this replica has already recovered from.
     awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
@@ -90,7 +100,7 @@ impl Partition {
         partition
     }
 
-    /// Replaces the producers by those that were read from the log again.
+    /// Replaces the producer state by one that was rebuilt from the log.
     pub fn set_producers(&mut self, producers: ProducerTable) {
         self.producers = producers.into();
         self.high_watermark_moved(self.high_watermark);
@@ -160,14 +170,15 @@ impl Partition {
             || self.verifications.get().has_any(batch.producer_id, batch.epoch)
     }
 
-    /// Returns the leader epoch if this leader has not appended a batch of the producer in this epoch. Only
-    /// earlier leaders can then know the producer. Returns `None` if no other broker can have led the
-    /// partition.
+    /// Returns the leader epoch if this leader has not appended a batch of the producer in this epoch, so
+    /// that all it knows about the producer comes from earlier leaders. Returns `None` if no other broker can
+    /// have led the partition.
     pub fn epoch_if_no_appends(&self, producer: ProducerId) -> Option<LeaderEpoch> {
         let leader = self.leader()?;
         let last = self.producers.get().get(producer).and_then(|known| known.last_offset());
         let (epoch, start) = self.epochs.latest()?;
-        // Even in epoch 0: the leadership may have moved away and back, before this broker hears of it.
+        // This applies even in epoch 0, because leadership may have moved away and back before this broker
+        // learns of it.
         let led_by_others = epoch == leader.leader_epoch && !leader.remotes.is_empty();
         (led_by_others && last.is_none_or(|last| last < start)).then_some(epoch)
     }
@@ -277,7 +288,7 @@ impl Partition {
         self.leader()?.deadline(self.rules.replica_lag_time_max_ms)
     }
 
-    /// Stops waiting for replicas that lag, if a check is due. In-sync replicas are proposed for removal.
+    /// If a check is due, stops waiting for lagging replicas, and proposes to remove them from the ISR.
     pub fn on_deadline(&mut self, now: Millis, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state
             && leader.deadline(self.rules.replica_lag_time_max_ms).is_some_and(|at| at <= now)
@@ -289,10 +300,12 @@ impl Partition {
         }
     }
 
-    /// Returns the in-sync replicas that a write needs: `min.insync.replicas`, but at most all replicas.
+    /// Returns the number of in-sync replicas that a write needs: `min.insync.replicas`, but at most the
+    /// number of replicas.
     ///
-    /// Unlike in Kafka, newcomers do not count, so a move does not stop writes. Eligible replicas count,
-    /// because nothing may be committed without them (KIP-966).
+    /// Unlike in Kafka, the replicas that a reassignment is still adding do not count toward that number, so
+    /// that a reassignment does not block writes. Eligible leader replicas do count, because nothing may be
+    /// committed without them (KIP-966).
     fn required(&self, leader: &Leader) -> usize {
         self.rules.min_insync_replicas.min(leader.remotes.iter().filter(|it| !it.is_newcomer).count() + 1)
     }
@@ -326,7 +339,8 @@ impl Partition {
             }
         }
         match self.gap() {
-            // A copy must be a prefix of its source, which sends the later records again.
+            // A mirrored partition must be a prefix of its source, from which the records after the gap are
+            // fetched again.
             Some(gap) if self.must_be_prefix() => self.cut_back(gap, out),
             Some(gap) if !self.remotes().is_empty() => out.restamp_from = Some(gap),
             _ => self.trusted(out),
@@ -338,7 +352,8 @@ impl Partition {
         out.moved = true;
     }
 
-    /// Lets a leader's epoch begin at the log end, unless all its batches are copied.
+    /// Starts the leader's epoch at the log end. The leader of a mirrored partition does not, because its
+    /// batches keep the source's epochs.
     fn begin_epoch(&mut self, out: &mut Effects) {
         if let Some(epoch) = self.leads()
             && !self.leads_copy()
@@ -457,8 +472,8 @@ impl Partition {
         out.moved |= self.advance(now);
     }
 
-    /// Moves the high watermark to the offset that all in-sync replicas have reached. It never moves back. It
-    /// does not move while fewer replicas are in sync than `min.insync.replicas` (KIP-966).
+    /// Advances the high watermark to the offset that all in-sync replicas have reached. It never moves back,
+    /// and it does not advance while fewer replicas are in sync than `min.insync.replicas` (KIP-966).
     fn advance(&mut self, now: Millis) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         if leader.isr.len() < self.required(leader) || (self.awaits_store && !leader.remotes.is_empty()) {

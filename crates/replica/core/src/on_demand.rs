@@ -1,6 +1,7 @@
-//! Memory for state that most partitions do not have.
+//! Lazy allocation of state that most partitions do not have.
 //!
-//! A broker can have 100,000 partitions. Few of them have idempotent producers or transactions.
+//! A broker can have 100,000 partitions, but few of them have idempotent producers or transactions, so that
+//! state is allocated only when it first changes.
 
 use std::sync::LazyLock;
 
@@ -37,12 +38,12 @@ impl<T: Blank> OnDemand<T> {
         self.0.as_deref().unwrap_or_else(|| T::blank())
     }
 
-    /// Returns the value for changes. `None` if it was never changed.
+    /// Returns mutable access to the value. `None` if it is not allocated.
     pub(crate) fn get_mut(&mut self) -> Option<&mut T> {
         self.0.as_deref_mut()
     }
 
-    /// Returns the value for changes, and takes memory for it if necessary.
+    /// Returns mutable access to the value, and allocates it if necessary.
     pub(crate) fn make(&mut self) -> &mut T {
         self.0.get_or_insert_default()
     }

@@ -5,9 +5,10 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use crate::{Effects, Event, Partition};
 
-/// The log of a replica. `partition` is the state before the change. `None` means that the change has failed.
+/// The operations on a replica's log that [`Effects`] require. `partition` is the state before the change,
+/// and a result of `None` means that the change has failed.
 pub trait ReplicaLog {
-    /// Moves all segments to a `-stray` directory, and stores that the log is being refilled.
+    /// Moves all segments to a `-stray` directory, and stores that the log is being resynced.
     fn set_aside(&mut self, partition: &Partition) -> Option<()>;
     /// Gives all batches from the offset `from` on another leader epoch.
     fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()>;
@@ -17,7 +18,7 @@ pub trait ReplicaLog {
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()>;
     /// Removes all records, and continues after the remote ones.
     fn start_from(&mut self, partition: &Partition, head: &RemoteHead) -> Option<()>;
-    /// Notes that a leader epoch begins at `start`.
+    /// Records that a leader epoch begins at `start`.
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset);
     /// Deletes the records before `to`.
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()>;
@@ -26,11 +27,12 @@ pub trait ReplicaLog {
 }
 
 impl Partition {
-    /// Takes the changes of the log out of `effects`, and makes them. The partition follows only the changes
-    /// that succeed.
+    /// Takes the log changes out of `effects`, and applies them to `log`. The partition's state is updated
+    /// only for the changes that succeed.
     pub fn perform(&mut self, log: &mut impl ReplicaLog, effects: &mut Effects) {
         let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
-        // A held replica has compared its log with the bucket, which has all its records.
+        // A pending leader does not need to keep its old segments, because its comparison has shown that
+        // remote storage has all their records.
         let is_kept = std::mem::take(&mut effects.keeps_files) || self.must_refill();
         if is_replaced && is_kept && self.held_in().is_none() && log.set_aside(self).is_none() {
             effects.start_over_at = None;

@@ -52,7 +52,7 @@ struct Last {
     /// First sequence number of the next batch.
     next: Sequence,
     code: ErrorCode,
-    /// Leader epoch in which a gap was excused. Each epoch excuses one gap.
+    /// Leader epoch in which a gap was excused with a retriable error. Only one gap is excused per epoch.
     excused: Option<LeaderEpoch>,
     at: Millis,
 }
@@ -94,7 +94,8 @@ impl Refused {
             return code;
         }
         let before = self.last.get(&key).filter(|before| before.epoch == epoch).copied();
-        // A client may send a new batch after the retry of its first one, while others are still unanswered.
+        // A client may send a new batch right after retrying its first one, while the batches in between are
+        // still unanswered, so any later sequence number counts.
         let follows = |before: &Last| match code {
             ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, before.next),
             _ => before.next == first_sequence,
@@ -120,7 +121,7 @@ impl Refused {
         answer
     }
 
-    /// True if recent refusals take half of the room.
+    /// True if recent refusals fill at least half of the table.
     pub fn is_half_full(&mut self, now: Millis) -> bool {
         if self.last.len() >= MAX_REFUSALS / 2 {
             self.forget_old(now);
@@ -136,7 +137,8 @@ impl Refused {
     }
 }
 
-/// True if `sequence` is less than half of all sequence numbers ahead of `other`. They wrap to 0.
+/// True if `sequence` is at or after `other`. Sequence numbers wrap around to 0, so this means less than half
+/// of their range ahead.
 fn is_at_or_after(sequence: Sequence, other: Sequence) -> bool {
     (sequence - other) & Sequence::MAX < Sequence::MAX / 2
 }

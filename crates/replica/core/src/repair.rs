@@ -1,7 +1,12 @@
-//! Repair of a replica with damaged batches (docs/adr/0027).
+//! The state machine that repairs a replica with corrupt batches (docs/adr/0027).
 //!
-//! A replica that *withdraws* tells the controller that its log is offline. It then leaves the in-sync set,
-//! and cannot be elected.
+//! The replica first tries to overwrite the corrupt batches with copies from other replicas. That is
+//! impossible if their bytes differ, as in compacted logs. The replica then verifies that the leader's whole
+//! log is intact, and only after that resyncs from it. A failed attempt is retried with a backoff.
+//!
+//! To hand over leadership, and during a resync, the replica makes itself *ineligible*
+//! ([`Repair::withdraws`]): it tells the controller that its log is offline, which removes it from the ISR
+//! and prevents its election.
 
 mod source;
 
@@ -11,23 +16,25 @@ use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
 pub use source::{Served, SourceRead, is_candidate, sources};
 
-/// Longest wait for the controller, in ms. The repair then goes on without the withdrawal.
+/// Longest wait in ms for the controller to make the replica ineligible. The repair then continues without
+/// that.
 const CONTROLLER_MS: i64 = 5_000;
 
-/// Longest wait for another withdrawn replica to return, in ms. This replica then returns itself.
+/// Longest wait in ms for another ineligible replica to become eligible again. After that, this replica does
+/// so itself.
 const RIVAL_MS: i64 = 2_000;
 
-/// Time between two looks at the metadata, in ms.
+/// Interval in ms at which the metadata is polled.
 const POLL_MS: i64 = 20;
 
 /// Longest pause after a failed attempt, in ms.
 const MAX_PAUSE_MS: i64 = 30_000;
 const BACKOFF: Backoff = Backoff::from_millis(1_000, MAX_PAUSE_MS);
 
-/// State of a damaged replica and its partition.
+/// The state of a corrupt replica and its partition, on which each step of a repair is based.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
-    /// Broker of the damaged replica.
+    /// Broker of the corrupt replica.
     pub node: NodeId,
     /// The leader in the metadata; [`NO_LEADER`] if there is none.
     pub leader: NodeId,
@@ -37,16 +44,16 @@ pub struct Facts<'a> {
     pub isr: &'a [NodeId],
     /// `min.insync.replicas`.
     pub min_isr: usize,
-    /// True if the metadata shows that the replica has withdrawn.
+    /// True if the metadata shows that the replica has made itself ineligible.
     pub is_withdrawn: bool,
     /// True if the replica has a [`Loss`](ottla_storage_core::recovery::Loss).
     pub has_loss: bool,
-    /// True if the log still has known damage. A deletion of records can remove it.
+    /// True if the log still has known corruption. Deleting records can remove it.
     pub has_damage: bool,
 }
 
 impl<'a> Facts<'a> {
-    /// Returns the facts about the replica on `node`, from the metadata of its partition.
+    /// Returns the state of the replica on `node`, from the metadata of its partition.
     pub fn of(
         node: NodeId,
         partition: &'a Partition,
@@ -76,8 +83,9 @@ impl<'a> Facts<'a> {
         self.leader != NO_LEADER && absent.next() == Some(&self.node) && absent.next().is_some()
     }
 
-    /// Returns a broker that may have a healthy log, after `tried` others had none. A leader tries all,
-    /// because its damage blocks consumers and new followers.
+    /// Returns the next broker that may have an intact log, after `tried` others had none. A follower tries
+    /// only its leader. A leader tries all in-sync replicas, because its corruption blocks consumers and new
+    /// followers.
     fn source(&self, tried: usize) -> Option<NodeId> {
         match self.leader == self.node {
             true => self.others().nth(tried),
@@ -86,14 +94,15 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Task for the driver. Before each, it lets the replica withdraw or return, as [`Repair::withdraws`] says.
+/// An action for the driver. Before each one, the driver makes the replica ineligible or eligible, according
+/// to [`Repair::withdraws`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask again at this time.
+    /// Call [`Repair::next`] again at this time.
     Wait(Millis),
-    /// Copy the damaged batches from other replicas. Then call [`Repair::copied`].
+    /// Copy the corrupt batches from other replicas. Then call [`Repair::copied`].
     Copy,
-    /// Read this broker's whole log, as [`SourceRead`] says. Then call [`Repair::source_read`].
+    /// Verify the whole log of the given broker, using a [`SourceRead`]. Then call [`Repair::source_read`].
     ReadSource(NodeId),
     /// Apply [`Event::StartOver`](crate::Event::StartOver).
     StartOver,
@@ -105,22 +114,23 @@ pub enum Step {
 enum Stage {
     #[default]
     Found,
-    /// The replica gives up leadership, until this time at most.
+    /// The replica waits for its leadership to move, until this time at most.
     Resigning(Millis),
     /// The next copy is due at this time.
     Copying(Millis),
-    /// Only a new log can help.
+    /// The batches cannot be repaired in place, so only a resync can help.
     Unrepairable,
-    /// The replica has just begun to withdraw, to start over from this healthy broker.
+    /// The replica has just begun to make itself ineligible, in order to resync from this healthy broker.
     Withdrawing(NodeId),
-    /// The replica withdraws since this time, to start over from this healthy broker.
+    /// Since this time, the replica has been waiting to leave the ISR, in order to resync from this healthy
+    /// broker.
     Leaving(NodeId, Millis),
     /// The replica fetches its log again.
     Refilling,
     Done,
 }
 
-/// One repair of a replica, from the finding of damage to the return.
+/// One repair of a replica, from the detection of corruption until the replica is eligible again.
 #[derive(Clone, Debug, Default)]
 pub struct Repair {
     stage: Stage,
@@ -129,16 +139,16 @@ pub struct Repair {
     failures: u32,
     /// Number of sources that this attempt has found unhealthy.
     tried: usize,
-    /// The leader at the last step, if the replica was withdrawn then.
+    /// The leader at the last step, if the replica was ineligible then.
     last_leader: Option<NodeId>,
-    /// Time at which a leader that was not healthy is read again.
+    /// Time at which the log of an unhealthy leader is verified again.
     reread: Millis,
-    /// End of the wait for the return of another replica.
+    /// Time until which this replica waits for another one to become eligible again.
     rival_until: Option<Millis>,
 }
 
 impl Repair {
-    /// True while the replica must be withdrawn.
+    /// True while the replica must be out of the ISR and ineligible for leadership.
     pub fn withdraws(&self) -> bool {
         self.withdraws
     }
@@ -154,7 +164,7 @@ impl Repair {
         let poll = Step::Wait(now.plus(POLL_MS));
         match self.stage {
             Stage::Copying(at) if now < at => Step::Wait(at),
-            // Only once, because two damaged replicas would hand leadership back and forth.
+            // Resign only once, because otherwise two corrupt replicas would hand leadership back and forth.
             Stage::Found | Stage::Copying(_) if !self.has_resigned && self.should_resign(facts) => {
                 self.withdraws = true;
                 self.has_resigned = true;
@@ -167,24 +177,28 @@ impl Repair {
             }
             Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
             Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
-            // A whole log never starts over: other copies can get damaged after the read of the source.
+            // An intact log is never discarded, because the other replicas may have become corrupt since the
+            // source was verified.
             Stage::Unrepairable | Stage::Withdrawing(_) | Stage::Leaving(..) if !facts.has_damage => {
                 self.stage = Stage::Done;
                 Step::Wait(now)
             }
-            // Metadata from before the last return must not count for the next withdrawal.
+            // If the metadata still shows the replica as ineligible from an earlier attempt, that must not be
+            // taken as the confirmation of the next request.
             Stage::Unrepairable => match facts.source(self.tried) {
                 Some(source) if self.withdraws || !facts.is_withdrawn => Step::ReadSource(source),
                 _ => self.fail(now),
             },
-            // This withdrawal is an older one, and the return from it may be on its way.
+            // The metadata reflects an earlier attempt, and the request to become eligible again may still be
+            // in flight.
             Stage::Withdrawing(_) if facts.is_withdrawn => self.fail(now),
             Stage::Withdrawing(source) => {
                 self.stage = Stage::Leaving(source, now);
                 poll
             }
             Stage::Leaving(_, since) if !facts.is_withdrawn && now.since(since) < CONTROLLER_MS => poll,
-            // Another replica leads. If it is damaged, it gives up leadership at its next attempt.
+            // The leader is not the verified source. If its log is corrupt, it will resign at its next repair
+            // attempt.
             Stage::Leaving(source, since)
                 if facts.is_withdrawn
                     && facts.leader != source
@@ -203,7 +217,8 @@ impl Repair {
                 self.stage = Stage::Refilling;
                 Step::StartOver
             }
-            // Two damaged replicas have withdrawn. If both returned, each later attempt would end like this.
+            // Two corrupt replicas have left the ISR, and too few remain. If both rejoined, every later
+            // attempt would end the same way, so the first one waits for the other.
             Stage::Leaving(..) if self.has_failed() && facts.has_precedence() && !facts.can_spare() => {
                 let until = *self.rival_until.get_or_insert(now.plus(RIVAL_MS));
                 self.reread = now;
@@ -218,15 +233,16 @@ impl Repair {
         }
     }
 
-    /// True if this replica leads, and another one should. After a failed attempt, that is worth a pause of
-    /// the writes, because the damage blocks consumers and the followers that a refill needs.
+    /// True if this replica leads, and another one should. After a failed attempt, it resigns even if that
+    /// pauses writes, because the corruption blocks consumers and the followers that must be in sync for a
+    /// resync.
     fn should_resign(&self, facts: &Facts<'_>) -> bool {
         let has_successor = facts.others().next().is_some();
         facts.leader == facts.node && (facts.can_spare() || (self.has_failed() && has_successor))
     }
 
-    /// Gives each new leader the whole time to hand over. If a damaged replica returned earlier, it could be
-    /// elected again before any healthy one.
+    /// Restarts the timeout whenever the leader changes, so that each new leader has the full time to hand
+    /// over. If a corrupt replica became eligible earlier, it could be elected again before any healthy one.
     fn watch_leader(&mut self, now: Millis, facts: &Facts<'_>) {
         let last = std::mem::replace(&mut self.last_leader, facts.is_withdrawn.then_some(facts.leader));
         if let Stage::Leaving(_, since) = &mut self.stage
@@ -236,7 +252,7 @@ impl Repair {
         }
     }
 
-    /// Notes the result of [`Step::Copy`].
+    /// Records the result of [`Step::Copy`].
     pub fn copied(&mut self, now: Millis, copied: Copied) {
         self.tried = 0;
         match copied {
@@ -246,7 +262,7 @@ impl Repair {
         }
     }
 
-    /// Notes the result of [`Step::ReadSource`]. Without a healthy source, the replica keeps its records.
+    /// Records the result of [`Step::ReadSource`]. Without a healthy source, the replica keeps its records.
     pub fn source_read(&mut self, now: Millis, source: NodeId, is_healthy: bool) {
         if is_healthy {
             self.stage =
@@ -266,7 +282,8 @@ impl Repair {
         now.plus(pause)
     }
 
-    /// Returns to the in-sync set until the next attempt, because the other records are needed.
+    /// Ends a failed attempt. The replica may rejoin the ISR until the next one, because the partition needs
+    /// its intact records.
     fn fail(&mut self, now: Millis) -> Step {
         let at = self.after_pause(now);
         self.stage = Stage::Copying(at);
@@ -293,7 +310,7 @@ mod tests {
     };
     const WITHDRAWN: Facts<'static> = Facts { leader: 2, isr: &[2, 3], is_withdrawn: true, ..LEADS };
 
-    /// Returns a repair whose copy has found other bytes.
+    /// Returns a repair that has found that the other replicas store different bytes.
     fn with_other_bytes(facts: &Facts<'_>) -> Repair {
         let mut repair = Repair::default();
         repair.next(NOW, facts);

@@ -1,4 +1,7 @@
-//! The leader's view of the other replicas and of the in-sync set (KIP-497, KIP-841, KIP-903, KIP-966).
+//! The leader's view of its followers and of the ISR (KIP-497, KIP-841, KIP-903, KIP-966).
+//!
+//! [`Leader`] tracks the fetches of each follower, computes the offset up to which records are replicated,
+//! and proposes ISR changes to the controller, one at a time.
 
 mod messages;
 
@@ -27,7 +30,7 @@ pub struct RemoteReplica {
     broker_epoch: Option<i64>,
     last_fetch: Millis,
     leader_end_at_last_fetch: Offset,
-    /// True for one of [`LeaderTerm::newcomers`], until it joins the in-sync set.
+    /// True for one of [`LeaderTerm::newcomers`], until it joins the ISR.
     pub(crate) is_newcomer: bool,
 }
 
@@ -69,7 +72,8 @@ impl RemoteReplica {
         self.leader_end_at_last_fetch = leader_end;
     }
 
-    /// Ends the high watermark's wait for a replica outside the in-sync set, until it catches up again.
+    /// Stops the high watermark from waiting for this replica, which is outside the ISR, until it catches up
+    /// again.
     fn give_up(&mut self) {
         self.last_caught_up = LONG_AGO;
         self.last_fetch = LONG_AGO;
@@ -88,7 +92,7 @@ pub(crate) enum Scrub {
     Passed,
 }
 
-/// One term of a leader.
+/// The state of a leader during one leader epoch, which this module calls a term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) leader_epoch: LeaderEpoch,
@@ -97,23 +101,25 @@ pub(crate) struct Leader {
     pub(crate) remotes: Vec<RemoteReplica>,
     /// See [`LeaderTerm::withdrawn`].
     withdrawn: Box<[NodeId]>,
-    /// First offset of this term. A follower must reach it before it can join the in-sync set.
+    /// First offset of this term. A follower must reach it before it can join the ISR.
     pub(crate) term_start: Offset,
     /// True if all batches of this term come from another cluster, with the epochs of that cluster.
     pub(crate) copies: bool,
-    /// True if the log was truncated in this term. Only the leader of a copy does that.
+    /// True if the log was truncated in this term. Only the leader of a mirrored partition does that.
     pub(crate) has_truncated: bool,
-    /// The producers that have written in this term, with their last batches of earlier terms.
+    /// For each producer that has written in this term, its last batches from earlier terms.
     ///
-    /// A client limits its requests in flight for each broker. While some wait at a paused leader, it can
-    /// send any number of later batches to this one. It then repeats batches older than its last five.
+    /// They are kept because clients limit their in-flight requests per broker. While some requests are stuck
+    /// at a paused former leader, a client can send any number of later batches to this one, and may then
+    /// retry batches that are older than the last five, which must still be recognized as duplicates.
     pub(crate) inherited: OnDemand<ProducerTable>,
-    /// End of the copied batches, while their producers need the markers of a switch. Otherwise it is 0.
+    /// End of the mirrored batches, as long as their producers still need the abort markers of a cutover.
+    /// Otherwise it is 0.
     pub(crate) unmarked_end: Offset,
     /// The pending proposal. Until the controller answers, the replicas of both sets count as in sync.
     pending: Option<Box<IsrProposal>>,
-    /// The log end from which [`LeaderTerm::awaits_sync`] holds. Later records are acknowledged as if the
-    /// leader were alone.
+    /// The offset up to which the log must be synced while [`LeaderTerm::awaits_sync`] holds. Later records
+    /// are acknowledged as if the leader were the only replica.
     pub(crate) awaited_sync: Option<Offset>,
     pub(crate) scrub: Scrub,
     brokers: Brokers,
@@ -162,8 +168,8 @@ impl Leader {
         }
     }
 
-    /// Updates the term after the controller published the partition again, with another in-sync set or other
-    /// replicas. Ignores replicas and in-sync set of an older partition epoch.
+    /// Updates the term after the controller has published the partition again, with another ISR or other
+    /// replicas. The replicas and the ISR of an older partition epoch are ignored.
     pub(crate) fn renew(&mut self, node: NodeId, term: LeaderTerm, log_end: Offset, now: Millis) {
         self.brokers = term.brokers;
         self.withdrawn = term.withdrawn.into();
@@ -190,8 +196,8 @@ impl Leader {
             .iter_mut()
             .for_each(|remote| remote.is_newcomer = term.newcomers.contains(&remote.broker));
         if is_newer {
-            // The controller has removed these replicas, so the high watermark need not wait for their
-            // return.
+            // The controller has removed these replicas from the ISR, so the high watermark does not need to
+            // wait for them to rejoin.
             let has_left = |remote: &&mut RemoteReplica| {
                 self.isr.contains(&remote.broker) && !term.isr.contains(&remote.broker)
             };
@@ -234,7 +240,8 @@ impl Leader {
     /// Returns the log starts of the other replicas that are on active brokers or count as in sync; -1 for
     /// unknown ones.
     pub(crate) fn log_starts(&self) -> impl Iterator<Item = Offset> {
-        // The controller can still accept a proposal after this broker has seen its new member fenced.
+        // The controller can still accept a proposal after this broker has seen that the proposed member is
+        // fenced.
         let is_awaited = |broker| self.brokers.is_active(broker) || self.is_counted(broker);
         self.remotes.iter().filter(move |remote| is_awaited(remote.broker)).map(|remote| remote.log_start)
     }
@@ -256,8 +263,8 @@ impl Leader {
         self.pending.is_none() && self.isr.contains(&broker) && self.remotes.iter().any(has_all)
     }
 
-    /// Records a follower's fetch. Returns false if it has no effect, because the broker has no replica,
-    /// has withdrawn, or has restarted since the request.
+    /// Records a follower's fetch. Returns false if the fetch is ignored, because the broker has no replica,
+    /// has made its replica ineligible, or has restarted since the request.
     pub(crate) fn fetched(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) -> bool {
         if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) || self.withdrawn.contains(&fetch.broker) {
             return false;
@@ -266,14 +273,14 @@ impl Leader {
             return false;
         };
         if fetch.offset < remote.log_end && !self.isr.contains(&fetch.broker) {
-            // The follower has started over, and is not about to join.
+            // The follower has discarded records in order to resync, so it is not about to join the ISR.
             remote.last_caught_up = LONG_AGO;
         }
         remote.fetched(now, fetch, leader_end);
         true
     }
 
-    /// Proposes to add a replica to the in-sync set, if its last fetch qualifies it.
+    /// Proposes to add a replica to the ISR, if its last fetch qualifies it.
     pub(crate) fn expand(&mut self, broker: NodeId, high_watermark: Offset) -> Option<IsrProposal> {
         if self.pending.is_some() || self.isr.contains(&broker) {
             return None;
@@ -290,12 +297,13 @@ impl Leader {
         Some(self.propose(isr))
     }
 
-    /// Proposes the unchanged in-sync set if a reassignment waits for a sync. The driver syncs first.
+    /// If a reassignment waits for this leader's sync, proposes the unchanged ISR. The driver syncs the log
+    /// before it sends the proposal, so the controller takes it as the confirmation.
     pub(crate) fn report_sync(&mut self) -> Option<IsrProposal> {
         (self.awaited_sync.is_some() && self.pending.is_none()).then(|| self.propose(self.isr.clone()))
     }
 
-    /// Lets a reassignment go on that has waited for a scrub in `epoch`.
+    /// Continues a reassignment that has waited for a scrub in `epoch`.
     pub(crate) fn scrubbed(&mut self, epoch: LeaderEpoch, log_end: Offset) -> Option<IsrProposal> {
         if self.scrub == Scrub::Awaited && self.leader_epoch == epoch {
             self.scrub = Scrub::Passed;
@@ -310,7 +318,8 @@ impl Leader {
     }
 
     /// Returns the time until which the high watermark waits for the next fetch of a replica that is about to
-    /// join. The controller cannot end that wait after a cut, because the replica is in no in-sync set.
+    /// join the ISR. This needs a timeout, because the controller cannot end the wait after a network
+    /// partition: the replica is not in an ISR from which it could be removed.
     fn awaited_until(&self, remote: &RemoteReplica, lag_max_ms: i64) -> Option<Millis> {
         let may_be_awaited = remote.last_caught_up != LONG_AGO && !self.is_counted(remote.broker);
         may_be_awaited.then(|| remote.last_fetch.max(remote.last_caught_up).plus(lag_max_ms / 3))
@@ -323,7 +332,8 @@ impl Leader {
         (!self.remotes.is_empty()).then(|| awaited.fold(self.next_check, Millis::min))
     }
 
-    /// Gives up silent replicas that were about to join. Proposes a smaller in-sync set if that is due.
+    /// Stops waiting for replicas that were about to join the ISR but no longer fetch. Proposes a smaller ISR
+    /// if that check is due.
     pub(crate) fn on_deadline(
         &mut self,
         leader_end: Offset,
@@ -373,7 +383,8 @@ impl Leader {
         self.pending.as_deref()
     }
 
-    /// Handles the answer to `asked`. Ignores it if another proposal is pending now.
+    /// Handles the controller's response to the proposal `asked`. Ignores it if another proposal is pending
+    /// now.
     pub(crate) fn answered(&mut self, asked: &IsrProposal, answer: IsrAnswer) {
         if self.pending.as_deref() != Some(asked) {
             return;

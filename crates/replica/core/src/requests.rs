@@ -12,13 +12,13 @@ use uuid::Uuid;
 
 use crate::{IsrOutcome, IsrProposal};
 
-/// The proposed in-sync sets of one request.
+/// The proposed ISR changes of one request.
 pub type Proposals = BTreeMap<TopicPartitionId, IsrProposal>;
 
-/// Ids of replicas' log dirs.
+/// The id of each replica's log directory.
 pub type ReplicaDirs = BTreeMap<TopicPartitionId, Uuid>;
 
-/// Returns the request with which the broker `node` proposes in-sync sets. The controller refuses a member
+/// Returns the request with which the broker `node` proposes ISR changes. The controller refuses a member
 /// whose broker epoch is out of date (KIP-903).
 pub fn alter_partition(node: NodeId, broker_epoch: i64, proposals: &Proposals) -> AlterPartitionRequest {
     let mut topics: BTreeMap<TopicId, Vec<alter::PartitionData>> = BTreeMap::new();
@@ -67,7 +67,7 @@ pub fn isr_outcomes(
     outcomes
 }
 
-/// Returns the request with which the broker `node` reports the log dirs of replicas.
+/// Returns the request with which the broker `node` reports the log directories of replicas.
 pub fn assign_dirs(node: NodeId, broker_epoch: i64, replicas: &ReplicaDirs) -> AssignReplicasToDirsRequest {
     let mut dirs: BTreeMap<Uuid, BTreeMap<TopicId, Vec<assign::PartitionData>>> = BTreeMap::new();
     for (id, dir) in replicas {

@@ -1,12 +1,15 @@
-//! A broker's standing in its cluster: its session, and the other brokers that it reaches (ADR 0048).
+//! Tracks a broker's connectivity: its session with the controller, and the other brokers that it can reach
+//! (ADR 0048).
 //!
-//! The standing decides three things:
-//! - whether the broker may run jobs that only one node may do;
-//! - whether the broker steps aside, so that its clients go elsewhere;
+//! An isolated broker would otherwise keep serving clients from outdated metadata, and acknowledge `acks=1`
+//! records that are later lost. [`Standing`] therefore decides:
+//! - whether the broker may run the jobs that only one node may run at a time;
+//! - whether the broker fences itself by closing client connections, so that its clients go elsewhere;
 //! - which leaders its heartbeats report as unreachable.
 //!
-//! The session ends in real time, because the controller does not wait for a paused broker. Silence counts
-//! only while this process runs. A broker sends no probe while its fetches and heartbeats get answers.
+//! The session expires in real time, because the controller does not wait for a paused broker. In contrast,
+//! the time for which another broker has been silent counts only while this process runs. No probes are sent
+//! as long as fetches and heartbeats get responses.
 
 mod fields;
 #[cfg(test)]
@@ -23,7 +26,7 @@ pub use fields::{ReachReport, STANDING_TAG, SessionGrant};
 /// Settings of a [`Standing`], in ms.
 #[derive(Clone, Copy, Debug)]
 pub struct StandingSettings {
-    /// The session timeout, until a controller tells its own.
+    /// The session timeout to assume until a controller reports its own.
     pub session_ms: i64,
     /// `replica.lag.time.max.ms`, if the operator has set it.
     pub explicit_lag_ms: Option<i64>,
@@ -31,7 +34,7 @@ pub struct StandingSettings {
     pub tick_ms: i64,
 }
 
-/// Facts about another registered broker.
+/// What this broker knows about another registered broker.
 #[derive(Clone, Copy, Debug)]
 pub struct OtherBroker {
     /// Id of the broker.
@@ -40,13 +43,14 @@ pub struct OtherBroker {
     pub epoch: i64,
     /// True if this broker's image shows it as fenced.
     pub is_fenced: bool,
-    /// True if its process is known to have ended. So it cannot lead behind a cut.
+    /// True if its process is known to have exited, so that it cannot be leading on the other side of a
+    /// network partition.
     pub has_ended: bool,
     /// Time of its last response to a fetcher. `None` if this broker follows none of its partitions.
     pub fetched: Option<Millis>,
 }
 
-/// Reason why a broker without a session steps aside.
+/// Reason why a broker without a session fences itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Aside {
     /// The metadata of the broker with this id shows that the controller has fenced this one.
@@ -55,35 +59,37 @@ pub enum Aside {
     /// The broker was unregistered, or another process has its id.
     #[error("the controller no longer knows this process")]
     Replaced,
-    /// The broker has handed partitions over, and does not get the metadata that names them.
+    /// The controller has moved leadership away from this broker, but the metadata with the new leaders does
+    /// not arrive.
     #[error("other brokers have taken over its partitions, and the new metadata does not arrive")]
     Outdated,
-    /// The brokers that do not answer are at least half of all that may run.
+    /// At least half of the brokers that may be running do not respond.
     #[error("it cannot reach {silent} of the {all} brokers")]
     Minority {
         /// Number of brokers that do not answer.
         silent: usize,
-        /// Number of brokers that may run, with this one.
+        /// Number of brokers that may be running, including this one.
         all: usize,
     },
 }
 
-/// A broker from which an answer is expected.
+/// A broker whose responses are monitored.
 #[derive(Clone, Copy, Debug)]
 struct Watched {
     broker: OtherBroker,
     silent_ms: i64,
 }
 
-/// The standing of one broker.
+/// The session state of one broker, and its connectivity to the others.
 #[derive(Debug)]
 pub struct Standing {
     settings: StandingSettings,
     /// Time at which the last accepted heartbeat was sent. `None` before the first one.
     renewed: Option<Millis>,
-    /// Metadata offset that the image must reach after a timeout or a hand-over, before the session counts.
+    /// Metadata offset that the image must reach, after a session timeout or a leadership handover, before
+    /// the session is valid again.
     needed_offset: Offset,
-    /// Metadata offset that has the last hand-over of this broker's partitions.
+    /// Metadata offset of the last handover of this broker's partitions to other leaders.
     hand_over_offset: Offset,
     /// See [`SessionGrant::is_unreachable`].
     is_unreachable: bool,
@@ -91,19 +97,19 @@ pub struct Standing {
     unconfirmed_ms: i64,
     last_tick: Millis,
     watched: BTreeMap<NodeId, Watched>,
-    /// The first proof that the cluster goes on without this broker, since the session is in doubt.
+    /// The first evidence, since heartbeats began to fail, that the cluster continues without this broker.
     proof: Option<Aside>,
     /// The other voters of the quorum. `None` unless this node is a voter.
     other_voters: Option<Vec<NodeId>>,
 }
 
-/// True if clients can go to unfenced brokers, and `node` is none of them.
+/// True if there are unfenced brokers to which clients can go, and `node` is not one of them.
 pub fn is_left_out(node: NodeId, unfenced: Vec<NodeId>) -> bool {
     !unfenced.is_empty() && !unfenced.contains(&node)
 }
 
 impl Standing {
-    /// Creates the standing of a broker that starts.
+    /// Creates the state of a broker that is starting.
     pub fn new(settings: StandingSettings, now: Millis) -> Self {
         Self {
             settings,
@@ -119,14 +125,15 @@ impl Standing {
         }
     }
 
-    /// Takes the response to a heartbeat that was sent at `sent`.
+    /// Processes the response to a heartbeat that was sent at `sent`.
     pub fn heartbeat_answered(&mut self, sent: Millis, now: Millis, answer: &BrokerHeartbeatResponse) {
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE if !answer.is_fenced => {
                 let grant = answer.unknown_tagged_fields.get(&STANDING_TAG);
                 self.renew(sent, now, grant.and_then(|field| SessionGrant::decode(field)));
             }
-            // With a successor, the id is not fenced, so no probe would show this.
+            // If another process has taken over the broker id, that id is not fenced, so no probe would
+            // reveal this.
             ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED => {
                 self.proof.get_or_insert(Aside::Replaced);
             }
@@ -134,7 +141,7 @@ impl Standing {
         }
     }
 
-    /// Notes that the controller has accepted a heartbeat of the unfenced broker. The heartbeat was sent at
+    /// Records that the controller has accepted a heartbeat of the unfenced broker. The heartbeat was sent at
     /// `sent`. Kafka's controllers send no `grant`.
     fn renew(&mut self, sent: Millis, now: Millis, grant: Option<SessionGrant>) {
         if let Some(grant) = grant {
@@ -165,15 +172,17 @@ impl Standing {
         (self.renewed.map_or(Millis(i64::MAX), |at| at.plus(self.settings.session_ms)), self.needed_offset)
     }
 
-    /// True if metadata that probably names other leaders is on its way: the broker has handed partitions
-    /// over, or its session has ended while the process was paused. Records with `acks=1` would be lost.
+    /// True if new metadata is on its way that probably names other leaders, so that records written with
+    /// `acks=1` would be lost. This is the case if the broker's partitions were handed over, or if its
+    /// session has expired while the process was paused.
     ///
     /// After a pause, this lasts for at most half a session timeout, because the quorum may be down.
     pub fn awaits_metadata(&self, now: Millis, offset: Offset) -> bool {
         offset < self.hand_over_offset || !(self.has_session(now, offset) || self.is_in_doubt())
     }
 
-    /// True if heartbeats have failed for so long that probes must ask whether this broker is fenced.
+    /// True if heartbeats have failed for so long that this broker must probe the others to find out whether
+    /// it is fenced.
     pub fn is_in_doubt(&self) -> bool {
         self.unconfirmed_ms >= self.settings.session_ms / 2
     }
@@ -182,13 +191,13 @@ impl Standing {
         self.unconfirmed_ms >= self.settings.session_ms
     }
 
-    /// Returns the silence in ms after which a broker is probed.
+    /// Returns the time in ms without a response after which a broker is probed.
     fn suspect_ms(&self) -> i64 {
         self.settings.session_ms / 3
     }
 
-    /// Lets time pass for the broker `node` with its image. Returns the brokers to probe. The last two
-    /// arguments return the fields of [`OtherBroker`] with the same names.
+    /// Advances the timers of the broker `node`, using its current metadata image. Returns the brokers to
+    /// probe. The last two arguments return the fields of [`OtherBroker`] with the same names.
     pub fn tick_with(
         &mut self,
         now: Millis,
@@ -236,16 +245,17 @@ impl Standing {
             self.proof.get_or_insert(Aside::Outdated);
         }
         if had_lapsed && !self.has_lapsed() {
-            // A broker that was cut off itself must not blame the others for that time.
+            // This broker was isolated itself, so it must not count that time as silence of the others.
             let limit = self.suspect_ms();
             self.watched.values_mut().for_each(|one| one.silent_ms = one.silent_ms.min(limit));
         }
     }
 
-    /// Returns the next state of a broker. `None` if no answer of that broker is expected.
+    /// Returns the next monitoring state of another broker. `None` if no response is expected from it.
     ///
-    /// `suspicion` is the silence in ms of a suspected leader. Its possible successors are then probed, too.
-    /// If they are just as silent, for example because all handshakes are slow, a hand-over would not help.
+    /// `suspicion` is the time in ms for which a suspected leader has been silent. Its possible successors
+    /// are then probed too, because a handover would not help if they are just as silent, for example because
+    /// all handshakes are slow.
     fn watch(
         &self,
         broker: &OtherBroker,
@@ -254,7 +264,8 @@ impl Standing {
         suspicion: Option<i64>,
     ) -> Option<Watched> {
         let known = self.watched.get(&broker.id);
-        // A dead broker is fenced sooner. So this one has a broken link, and a restart does not mend that.
+        // A dead broker would have been fenced by now, so the link to this one is broken. A restart does not
+        // fix that, so its state is kept across broker epochs.
         let is_cut =
             !self.has_lapsed() && known.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
         let known = known.filter(|known| {
@@ -262,49 +273,52 @@ impl Standing {
         });
         let silent_ms = match known {
             Some(known) => known.silent_ms + passed,
-            // The same cut has probably stopped the heartbeats.
+            // The network partition that has stopped the heartbeats has probably made this broker unreachable
+            // too.
             None if self.is_in_doubt() => self.settings.session_ms / 2,
             None if broker.fetched.is_none() => suspicion.map_or(0, |ms| ms.min(self.suspect_ms() + passed)),
             None => 0,
         };
-        // After a cut, only a probe tells whether this broker was fenced meanwhile.
+        // After a network partition, a fetch response is not enough, because only a probe reveals whether
+        // this broker was fenced in the meantime.
         let needs_probe = self.has_lapsed() && silent_ms >= self.settings.session_ms;
         let silent_ms = match broker.fetched {
             Some(at) if !needs_probe => silent_ms.min(now.since(at)),
             _ => silent_ms,
         };
         let is_watched = if broker.is_fenced {
-            // That broker may have returned since this image.
+            // That broker may have been unfenced since this image.
             self.has_lapsed() || is_cut
         } else {
-            // A silent broker stays watched when it leads no more, so that it is not elected again.
+            // A silent broker is still monitored after it has lost its leaderships, so that it is not elected
+            // again.
             let is_asked = self.is_in_doubt() || broker.fetched.is_some() || suspicion.is_some();
             is_asked || silent_ms >= self.suspect_ms()
         };
         is_watched.then_some(Watched { broker: *broker, silent_ms })
     }
 
-    /// Notes that a broker has answered a probe.
+    /// Records that a broker has responded to a probe.
     pub fn answered(&mut self, id: NodeId) {
         if let Some(one) = self.watched.get_mut(&id) {
             one.silent_ms = 0;
         }
     }
 
-    /// Notes that the metadata of `witness` shows this broker as fenced, and another one as unfenced. That
-    /// metadata must not be older than this broker's image.
+    /// Records that the metadata of the broker `witness` shows this broker as fenced, and another one as
+    /// unfenced. That metadata must not be older than this broker's image.
     pub fn seen_fenced(&mut self, witness: NodeId) {
         self.proof.get_or_insert(Aside::Fenced(witness));
     }
 
-    /// Notes the voters that the controller of this `node` knows.
+    /// Sets the voters of the quorum, as the controller on this `node` knows them.
     pub fn set_voters(&mut self, node: NodeId, voters: &[NodeId]) {
         self.other_voters =
             voters.contains(&node).then(|| voters.iter().copied().filter(|id| *id != node).collect());
     }
 
-    /// True if half of the voters are this node and brokers that answer. Each quorum then has one of them,
-    /// whose metadata would show this broker as fenced.
+    /// True if this node and the brokers that respond make up at least half of the voters. Every majority
+    /// then includes one of them, so their metadata would show it if this broker had been fenced.
     fn reaches_half_of_voters(&self) -> bool {
         let Some(others) = &self.other_voters else { return false };
         let answers = |one: &&Watched| !one.broker.is_fenced && one.silent_ms < self.settings.session_ms;
@@ -312,7 +326,8 @@ impl Standing {
         2 * reached > others.len()
     }
 
-    /// Returns the reason why this broker must send its clients elsewhere. `None` if it serves them.
+    /// Returns the reason why this broker must fence itself, so that its clients go elsewhere. `None` if it
+    /// may serve them.
     pub fn aside(&self) -> Option<Aside> {
         if !self.has_lapsed() {
             return None;
@@ -328,7 +343,8 @@ impl Standing {
     /// fill that list.
     pub fn report(&self) -> ReachReport {
         let StandingSettings { session_ms, explicit_lag_ms, .. } = self.settings;
-        // The report should come before the leader removes its followers for their lag.
+        // The report should reach the controller before the leader removes its followers from the ISR for
+        // lagging.
         let limit =
             explicit_lag_ms.map_or(session_ms, |lag| (lag / 2).max(session_ms * 2 / 3).min(session_ms));
         let is_reported = |one: &&Watched| one.silent_ms >= limit && !self.has_lapsed();

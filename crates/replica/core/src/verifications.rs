@@ -1,4 +1,4 @@
-//! Requests to transaction coordinators that have no answer yet (KIP-890).
+//! Tracks the transaction verifications that are waiting for a coordinator's response (KIP-890).
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,10 @@ use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 /// The running verifications of a partition.
 ///
-/// Before the first batch of a transaction, the leader asks the transaction's coordinator whether the
-/// partition is part of the transaction. If the transaction's marker comes before the answer, the answer is
-/// out of date. The batch must then not be appended, because it would begin a transaction that never ends.
+/// Before it appends the first batch of a transaction, the leader asks the transaction's coordinator whether
+/// the partition is part of the transaction. If the transaction's marker arrives before the response, the
+/// response is out of date, and the batch must not be appended, because it would begin a transaction that
+/// never ends.
 #[derive(Clone, Debug, Default)]
 pub struct Verifications {
     /// Producer, its epoch, and the number of the verification.

@@ -22,16 +22,17 @@ pub struct View {
     pub leader: NodeId,
     /// Epoch of the leader; -1 before the first one.
     pub leader_epoch: LeaderEpoch,
-    /// First offset of the newest epoch in the log; 0 if there is none. For the leader of a copy, the log
-    /// end at its election.
+    /// First offset of the newest epoch in the log; 0 if there is none. For the leader of a mirrored
+    /// partition, it is the log end at its election.
     pub epoch_start: Offset,
     /// True if this broker leads.
     pub is_leader: bool,
     /// See [`Partition::leads_copy`].
     pub leads_copy: bool,
-    /// True if this broker is elected, but compares its log with the bucket before it leads.
+    /// True if this broker is a pending leader: it is elected, but compares its log with remote storage
+    /// before it leads.
     pub is_held: bool,
-    /// True if the table of producers has aborted transactions. The store may have older ones.
+    /// True if the producer state in memory has aborted transactions. The RocksDB store may have older ones.
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
     pub has_loss: bool,
@@ -83,25 +84,28 @@ impl View {
 
     /// True if this leader must append an empty batch, after a follower has found no batch from `from` on.
     ///
-    /// A truncation of a compacted log can leave a log that ends in a gap. No follower can then reach its end
-    /// and get in sync, so no write with acks=all may ever close the gap. A mirror closes it with a later
-    /// batch.
+    /// Truncating a compacted log can leave it ending in a gap. No follower can then reach the log end and
+    /// join the ISR, so writes with acks=all may be refused forever and never close the gap. A mirrored
+    /// partition needs no empty batch, because the next mirrored batch closes the gap.
     pub fn needs_empty_batch(&self, from: Offset) -> bool {
         self.is_leader && !self.leads_copy && from < self.log_end && self.epoch_start == self.log_end
     }
 
-    /// True if a repair may get the batch at `from` from a closed log, or from one that was set aside.
-    /// A loss ends at the leader's high watermark, so those files can outlast it.
-    /// A follower that waits at the leader's damage learns no high watermark for its last batches.
+    /// True if a repair fetch for the batch at `from` may be served from unconfirmed data: from a closed log,
+    /// from the old log that a resync has kept, or from above the high watermark.
+    ///
+    /// This applies to followers even without a loss. A loss ends once the replica reaches the leader's high
+    /// watermark, so the old files can outlast it, and a follower that is stuck at the leader's corruption
+    /// never learns a high watermark that covers its last batches.
     pub fn may_have_unconfirmed(&self, from: Offset) -> bool {
         from >= self.high_watermark && (self.has_loss || !self.is_leader)
     }
 
-    /// True if the replica gives up its remote records at once. `has_consent` is true if its settings switch
-    /// tiering off and allow the deletion.
+    /// True if the replica discards its remote records at once. `has_consent` is true if the topic's settings
+    /// disable tiering and allow the deletion.
     ///
-    /// Settings that were not tiered before may be from outdated metadata. A broker with a store then moves
-    /// the log start only after it has ruled that out.
+    /// If the previous settings were not tiered either, they may come from outdated metadata. A broker with
+    /// an object store then advances the log start only after it has ruled that out.
     pub fn drops_remote(&self, has_consent: bool, was_tiered: bool, has_store: bool) -> bool {
         self.log_start < self.local_start && has_consent && (was_tiered || !has_store)
     }

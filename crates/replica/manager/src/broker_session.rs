@@ -1,4 +1,5 @@
-//! This broker's standing in the cluster, for all parts that depend on it. `ottla-membership` updates it.
+//! Shares this broker's session state and connectivity with all components that depend on it.
+//! `ottla-membership` updates it.
 
 use std::sync::{
     Arc,
@@ -15,11 +16,12 @@ use crate::registry::Registry;
 
 /// The shared [`Standing`] of this broker.
 pub struct SharedStanding {
-    /// The rules.
+    /// The state machine that makes the decisions.
     pub rules: Mutex<Standing>,
     /// Notified when the report for heartbeats has changed.
     pub report_changed: Notify,
-    /// A copy of the rules' decision, so that requests take no lock.
+    /// True while the broker has fenced itself. This copies the decision of `rules`, so that requests need no
+    /// lock.
     is_aside: AtomicBool,
     /// A copy of [`Standing::session_bounds`], for the same reason.
     session_bounds: (AtomicI64, AtomicI64),
@@ -33,7 +35,8 @@ impl SharedStanding {
     pub(crate) fn new(registry: Arc<Registry>) -> Self {
         let config = Arc::clone(&registry.config());
         let is_lag_set = config.layers.set_text("replica.lag.time.max.ms").is_some();
-        // Kafka's controllers do not tell their timeout, and only their files may have a longer one.
+        // Kafka's controllers do not report their session timeout, and a longer one may be configured only on
+        // them, so assume at least three heartbeat intervals.
         let heartbeats_ms = 3 * i64::from(config.broker_heartbeat_interval_ms);
         let settings = StandingSettings {
             session_ms: heartbeats_ms.max(config.broker_session_timeout_ms.into()),
@@ -65,7 +68,7 @@ impl SharedStanding {
         report
     }
 
-    /// Takes the response to a heartbeat that was sent at `sent`.
+    /// Processes the response to a heartbeat that was sent at `sent`.
     pub fn heartbeat_answered(&self, sent: Millis, answer: &BrokerHeartbeatResponse) {
         let mut rules = self.rules.lock();
         rules.heartbeat_answered(sent, self.now(), answer);
@@ -75,7 +78,7 @@ impl SharedStanding {
         self.session_bounds.0.store(end.0, Ordering::Release);
     }
 
-    /// See [`Standing::awaits_metadata`]. Takes no lock during a session.
+    /// See [`Standing::awaits_metadata`]. Takes no lock while the session is valid.
     pub(crate) fn awaits_metadata(&self) -> bool {
         let (end, needed_offset) = &self.session_bounds;
         let now = self.now();
@@ -86,7 +89,7 @@ impl SharedStanding {
         !has_session && image.brokers.len() > 1 && self.rules.lock().awaits_metadata(now, offset)
     }
 
-    /// Publishes whether this broker steps aside. Returns the previous value.
+    /// Publishes whether this broker has fenced itself. Returns the previous value.
     pub fn set_aside(&self, is_aside: bool) -> bool {
         self.is_aside.swap(is_aside, Ordering::AcqRel)
     }

@@ -35,52 +35,54 @@ use crate::{
     settings::{log_config, topic_settings},
 };
 
-/// Changes to report once the registry has them.
+/// Changes that are collected while an image is applied, and passed on once the registry reflects them.
 #[derive(Default)]
 struct Changes {
     following: Vec<(Arc<Replica>, Following)>,
-    /// Leaders that propose an in-sync set.
+    /// Leaders that propose an ISR change.
     proposing: Vec<TopicPartitionId>,
     /// Replicated partitions that have no leader.
     leaderless: Vec<TopicPartitionId>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
-    /// Leaders that commit nothing, because the store has refused the facts of their election.
+    /// Leaders that commit nothing, because the store has refused to persist the state of their election.
     unstored: Vec<Arc<Replica>>,
-    /// Elected replicas that may be behind the bucket.
+    /// Pending leaders: elected replicas that may be behind remote storage.
     held: Vec<Held>,
-    /// New replicas with a loss.
+    /// New replicas that have lost records.
     broken: Vec<Arc<Replica>>,
     /// New partitions of existing topics.
     added: HashSet<TopicPartitionId>,
 }
 
-/// Applies images, one at a time.
+/// Applies metadata images to this broker's replicas, one image at a time.
 pub(crate) struct Hosting {
     parts: Parts,
-    /// Logs without a replica. A future log stays here while the log that it copies may be in an offline dir.
-    /// Damaged logs stay until an operator has looked at them. They are neither served nor recreated.
+    /// Logs without a replica. A future log stays here while the log that it copies may be in an offline
+    /// directory. Corrupt logs stay until an operator has dealt with them, and are neither served nor
+    /// recreated.
     logs: Logs,
-    /// Partitions without a replica because file descriptors ran out, or a disk hangs. Upkeep tries again.
+    /// Partitions whose replica could not be created, because file descriptors ran out or a disk hangs. The
+    /// upkeep thread tries again.
     refused: HashSet<TopicPartition>,
-    /// Removed replicas whose disks hang.
+    /// Replicas whose removal is postponed because their disks hang.
     unremoved: Vec<(Arc<Replica>, Removal)>,
-    /// Numbers of the dirs that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
+    /// Numbers of the directories that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
     preferred: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
     brokers: Brokers,
-    /// Number of logs and future logs per dir, while an image is applied. New replicas go to the dir with the
-    /// fewest.
+    /// Number of logs and future logs per directory, while an image is applied. New replicas go to the
+    /// directory with the fewest.
     log_counts: Vec<usize>,
     changes: Changes,
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
     pub(crate) newly_held: Arc<NewlyHeld>,
-    /// Topics that were untiered at the start, although the bucket describes them.
+    /// Topics that were not tiered at startup, although remote storage has a description of them.
     pub(crate) described: BTreeSet<TopicId>,
     /// True until the first image is applied.
     first: bool,
-    /// True once the replicas are being closed. Later images are ignored until the next start.
+    /// True once the replicas are being closed for shutdown. Later images are ignored.
     closed: bool,
 }
 
@@ -119,8 +121,8 @@ impl Hosting {
             return;
         }
         let Parts { registry, throttles, replication, moves, in_sync, .. } = self.parts.clone();
-        // The registry gets the image before anything else. Requests that wake up read in the registry why a
-        // partition is gone, or which broker leads it now.
+        // The registry gets the image first, because the requests that the changes wake up look there to find
+        // out why a partition is gone, or which broker leads it now.
         let before = registry.replace_image(image);
         let reconfigured = registry.replace_config(config);
         let delta = TopicsDelta::between(&before, image);
@@ -140,8 +142,8 @@ impl Hosting {
             self.apply_topics(&delta);
         }
         if brokers_changed {
-            // This event can complete acknowledgements. It follows the deletions, so that appends to removed
-            // replicas fail.
+            // This event can complete acknowledgements. It comes after the deletions, so that appends to
+            // removed replicas fail instead of being acknowledged.
             for replica in in_sync.leaders().iter().filter(|replica| !replica.is_stuck()) {
                 replica.on(Event::Brokers(self.brokers.clone()));
             }
@@ -172,7 +174,7 @@ impl Hosting {
         if let Some(first) = unstored.first() {
             tracing::warn!(
                 "Partitions whose election this broker cannot store: {}, such as {}. Those with several replicas \
-                 commit no records until the disk has room",
+                 commit no records until the disk has free space",
                 unstored.len(),
                 first.name
             );
@@ -185,7 +187,7 @@ impl Hosting {
         self.parts.replication.follow(following);
     }
 
-    /// Creates the replicas for which there were no file descriptors.
+    /// Tries again to create the replicas that could not be created earlier.
     pub(crate) fn create_refused(&mut self) {
         if self.refused.is_empty() || self.closed {
             return;
@@ -198,12 +200,12 @@ impl Hosting {
         self.report_changes();
     }
 
-    /// Puts the replicas of a dir into service again after a hang, and applies the metadata that they have
-    /// missed.
+    /// Puts the replicas of a directory back into service after its disk has hung, and applies the metadata
+    /// changes that they have missed.
     pub(crate) fn resume(&mut self, dir: &Dir) {
         let Parts { registry, assignments, .. } = self.parts.clone();
         tracing::info!(
-            "Log dir {} answers again. Its replicas return to their in-sync sets",
+            "Log dir {} answers again. Its replicas are back in service and rejoin the ISR",
             dir.path().display()
         );
         if self.closed {
@@ -215,17 +217,19 @@ impl Hosting {
         let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
         self.apply_topic_configs(&image, &image, true);
         self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
-        // Requests are served only now, because former leaders know their successors.
+        // Requests are served only from here on, because only now have former leaders learned that they were
+        // replaced.
         dir.activity.set_state(DiskState::Answers);
         for (replica, why) in std::mem::take(&mut self.unremoved) {
             self.remove(&replica, why);
         }
-        // A salvage has replaced each closed log that was elected during the hang.
+        // Skip the retired replicas: a closed log that was elected during the hang has been salvaged, and has
+        // a new replica.
         for replica in replicas.into_iter().filter(|replica| replica.is_in_service()) {
             assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
             let view = replica.view();
             if !view.is_leader && !view.is_held {
-                // The fetchers have given up these replicas.
+                // The fetchers have stopped fetching these replicas during the hang.
                 self.changes
                     .following
                     .push((replica, Following { leader: view.leader, leader_epoch: view.leader_epoch }));
@@ -251,15 +255,16 @@ impl Hosting {
             loaded.extend(hosted.iter().flat_map(HostedTopic::replicas).cloned());
         }
         self.parts.registry.replace(hosted);
-        // The start has found this damage while it read the producers.
+        // Report the corruption that was found at startup, while the producer state was rebuilt.
         loaded.iter().for_each(|replica| replica.report_damage());
-        // A replica that was elected at once has ended its loss before the registry had it.
+        // A replica that was elected at once has cleared its loss before it was in the registry, so that
+        // change is reported again.
         for replica in self.changes.broken.drain(..) {
             replica.place().dir.loss_changed(replica.id());
         }
     }
 
-    /// Counts the logs of each dir, unless this change has created a log before.
+    /// Counts the logs of each directory, unless they were already counted for the current change.
     fn count_logs(&mut self) {
         if !self.log_counts.is_empty() {
             return;
@@ -323,7 +328,7 @@ impl Hosting {
         }
     }
 
-    /// Reports the log's dir to the controller if the controller has assigned another one.
+    /// Reports the log's directory to the controller if the controller has assigned another one.
     fn check_dir(&self, replica: &Replica, assigned: &Assigned) {
         let here = replica.reported_dir();
         let assigned = assigned.directory_of(self.parts.registry.node);
@@ -332,7 +337,7 @@ impl Hosting {
             return;
         }
         let future = replica.with(|owned| owned.future.clone());
-        // A move to the assigned dir needs no correction.
+        // If the replica is already moving to the assigned directory, there is nothing to correct.
         if future.is_none_or(|future| future.dir.id() != Some(assigned)) {
             self.parts.assignments.report(replica);
         }
@@ -350,7 +355,8 @@ impl Hosting {
         });
         let is_closed = before.has_loss && replica.place().reader.problem().is_some();
         if leads && is_closed {
-            // The controller has not learned of the withdrawal yet, or the salvage has failed.
+            // A closed log cannot lead. Either the controller has not learned yet that the replica is
+            // ineligible, or the salvage has failed.
             replica.on(Event::Follow { leader: NO_LEADER, leader_epoch });
         } else if leads {
             let is_new = before.leader != assigned.leader;
@@ -368,7 +374,8 @@ impl Hosting {
         }
         let has_new_role =
             (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch);
-        // The fetcher of an idle partition does not notice a failed dir, and would ask to be in sync again.
+        // The fetcher of an idle partition does not notice that its directory has failed, and its fetches
+        // would bring the replica back into the ISR.
         if has_new_role || replica.place().dir.is_offline() {
             let leader = if leads { NO_LEADER } else { assigned.leader };
             self.changes.following.push((Arc::clone(replica), Following { leader, leader_epoch }));
@@ -396,12 +403,13 @@ impl Hosting {
         }
     }
 
-    /// Stops applying images. Returns the logs without a replica, and the broker epoch for the clean shutdown
-    /// files.
+    /// Stops applying images. Returns the broker epoch for the clean shutdown files, and the logs without a
+    /// replica.
     ///
-    /// The epoch tells the next start that no replica was lost. It is -1 if a replica lacks lost records, or
-    /// if a damaged replica is still in sync or in the ELR. Once an operator has moved its log away, the
-    /// replica is recreated empty, and must not be elected. With -1, no replica of this broker is eligible.
+    /// The epoch tells the next startup that no replica has lost records. It is -1, which makes no replica of
+    /// this broker eligible, if a replica still lacks records that it has lost, or if a corrupt replica is
+    /// still in the ISR or the ELR. The latter is necessary because the replica is recreated empty once an
+    /// operator has moved its log away, and must then not be elected.
     pub(crate) fn close(&mut self, broker_epoch: i64) -> (i64, Vec<(Arc<Dir>, Log)>) {
         self.closed = true;
         let mut has_loss = self.logs.has_loss();
@@ -415,8 +423,8 @@ impl Hosting {
     }
 }
 
-/// True if a reassignment removes an in-sync replica, and few remain. Acknowledgements have relied on its
-/// copy, and Kafka's controllers do not wait for a sync.
+/// True if a reassignment removes an in-sync replica, and few remain. The log must then be synced, because
+/// acknowledgements have relied on the removed replica, and Kafka's controllers do not wait for a sync.
 fn removes_needed_copy(before: &Assigned, after: &Assigned, settings: &TopicConfig) -> bool {
     after.isr.len() < settings.min_insync_replicas.max(2)
         && before.isr.iter().any(|node| !after.is_replica(*node))

@@ -1,9 +1,10 @@
 //! The replicas of this broker: appends, reads, replication and log dirs.
 //!
 //! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-replica-core` to a log
-//! of `ottla-storage`. An append locks the partition, decides, writes once and publishes a [`View`]. A read
-//! uses the view and needs no lock that writers hold while they write. Requests with acks=all and long polls
-//! wait on shared objects. So no partition needs a task, a timer or a thread of its own.
+//! of `ottla-storage`. An append locks the partition, validates the batches, writes once and publishes a
+//! [`View`]. A read uses the view and needs no lock that writers hold while they write. Requests with
+//! acks=all and long polls wait on shared objects, so no partition needs a task, a timer or a thread of its
+//! own.
 //!
 //! The modules form layers, and each one uses only those in later rows of this table:
 //!
@@ -17,13 +18,13 @@
 //! | `parts` | the shared components, created in one place | |
 //! | `placement` | the log dir of each replica | `AssignmentsManager`, `ReplicaAlterLogDirsThread` |
 //! | `replication` | fetchers, ISR changes, quotas | `ReplicaFetcherManager`, `AlterPartitionManager` |
-//! | `broker_session` | whether the broker is cut off from its cluster | |
+//! | `broker_session` | whether the broker is isolated from its cluster | |
 //! | `registry` | looking up replicas and the metadata image | `ReplicaManager.allPartitions` |
 //! | `partition` | one replica, with its appends and reads | `Partition` |
 //! | `log_dirs` | the state and threads of each log dir, startup | `LogManager` |
 //! | `producer_state` | snapshots and memory of producers | `ProducerStateManager` |
 //! | `purgatory` | waiting for acknowledgements and records | `DelayedProduce`, `DelayedFetch` |
-//! | `options`, `settings`, `controller_link` | configuration, and the way to the controller | |
+//! | `options`, `settings`, `controller_link` | configuration, and requests to the controller | |
 //!
 //! The router checks permissions, keeps fetch sessions and encodes responses.
 

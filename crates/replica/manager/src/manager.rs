@@ -1,4 +1,5 @@
-//! The interface of this broker's replicas. It connects the parts and has no rules of its own.
+//! [`ReplicaManager`], the public interface to this broker's replicas. It only wires the components together
+//! and delegates to them.
 
 use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 
@@ -45,26 +46,26 @@ const MAX_FULL_CHECK_INTERVAL_MS: i64 = 5_000;
 pub struct ReplicaManager {
     parts: Parts,
     hosting: Arc<Mutex<Hosting>>,
-    /// One for each opened log dir.
+    /// One for each opened log directory.
     upkeep: Vec<Arc<Upkeep>>,
     watchdog: Worker,
-    /// True if the start has found that records are missing which were on disk.
+    /// True if the broker found at startup that records which had been on disk are missing.
     started_with_loss: bool,
     losses: Arc<Counter>,
     newly_held: Arc<NewlyHeld>,
     cleaner: Arc<Cleaner>,
     state_memory: Arc<StateMemory>,
-    /// The ticks until which the schema registry of any broker has claimed its topic.
+    /// The monotonic time until which a schema registry on any broker has claimed `_schemas`.
     schemas_claimed_until: Mutex<Millis>,
 }
 
 impl ReplicaManager {
-    /// Opens the logs of all dirs and starts the background threads. Partitions are served once
-    /// [`apply_image`](Self::apply_image) has claimed them. Damaged logs are not served. A dir that cannot be
-    /// loaded starts offline, if another dir works.
+    /// Opens the logs of all directories and starts the background threads. Partitions are served once
+    /// [`apply_image`](Self::apply_image) has assigned them to this broker, unless their logs are corrupt. A
+    /// directory that cannot be loaded starts offline, provided that another one works.
     ///
     /// # Errors
-    /// The fault of the last dir, if none can be loaded, or a lack of file descriptors.
+    /// The error of the last directory if none can be loaded, or a lack of file descriptors.
     pub fn open(
         options: ReplicaOptions,
         dirs: Vec<LogDir>,
@@ -114,7 +115,7 @@ impl ReplicaManager {
         &self.parts.in_sync.metrics
     }
 
-    /// Returns the memory that the producers share with the coordinators.
+    /// Returns the memory pool that producer state shares with the coordinators.
     #[must_use]
     pub fn state_memory(&self) -> Arc<StateMemory> {
         Arc::clone(&self.state_memory)
@@ -131,17 +132,19 @@ impl ReplicaManager {
         self.cleaner.start()
     }
 
-    /// Closes all logs and marks the dirs as clean. Pending syncs are completed first. Later requests find no
-    /// leader. Stores `broker_epoch`, which proves to the controller that no records were lost (KIP-966).
-    /// Stores -1 instead if a replica has lost records, or if a damaged one is in the ISR or ELR.
+    /// Completes pending syncs, closes all logs, and marks the directories as cleanly shut down. Later
+    /// requests find no leader.
+    ///
+    /// Stores `broker_epoch`, which proves to the controller that no records were lost (KIP-966). Stores -1
+    /// instead if a replica has lost records, or if a corrupt one is in the ISR or ELR.
     ///
     /// # Errors
-    /// The first fault. The other logs and dirs are still closed.
+    /// The first storage error. The other logs and directories are still closed.
     pub fn close(&self, broker_epoch: i64) -> Result<(), Fault> {
         self.halt();
         let (broker_epoch, unclaimed) = self.hosting.lock().close(broker_epoch);
         let unclaimed = unclaimed.into_iter().filter(|(dir, _)| !dir.is_offline()).map(|(_, log)| log);
-        // The logs write small files when they are closed, also on a full disk.
+        // Closing a log writes small files, which must succeed even on a full disk.
         for dir in self.parts.dirs.online() {
             dir.fail_on_error(dir.storage.make_room_for_stop());
         }
@@ -152,13 +155,13 @@ impl ReplicaManager {
         closed.and(self.in_each_dir(&|dir| dir.clone().close(broker_epoch)))
     }
 
-    /// Runs `work` for all online dirs at the same time. Returns the first fault.
+    /// Runs `work` for all online directories concurrently. Returns the first error.
     fn in_each_dir(&self, work: &(dyn Fn(&LogDir) -> Result<(), Fault> + Sync)) -> Result<(), Fault> {
         let dirs = self.parts.dirs.online().map(|dir| &dir.storage).collect();
         in_parallel(dirs, MAX_DISK_THREADS, work).into_iter().collect()
     }
 
-    /// Ends all threads and tasks without a change on disk, as in a crash.
+    /// Stops all threads and tasks without writing to disk, as in a crash.
     pub fn halt(&self) {
         self.parts.replication.stop();
         self.parts.in_sync.stop();
@@ -171,14 +174,14 @@ impl ReplicaManager {
         self.parts.dirs.opened().iter().for_each(|dir| dir.syncer.stop());
     }
 
-    /// True if the start has found that synced records are missing. The broker must then register as after a
-    /// crash, so that its replicas are not eligible to lead (KIP-966).
+    /// True if synced records were missing at startup. The broker must then register as after an unclean
+    /// shutdown, so that its replicas are not eligible to lead (KIP-966).
     #[must_use]
     pub fn started_with_loss(&self) -> bool {
         self.started_with_loss
     }
 
-    /// Returns the number of replicas that were found with lost records since the start.
+    /// Returns the number of replicas that were found to have lost records since startup.
     #[must_use]
     pub fn losses(&self) -> u64 {
         self.losses.get()
@@ -201,25 +204,27 @@ impl ReplicaManager {
         self.parts.leaderless.added().await;
     }
 
-    /// True if this broker may run the jobs that only one node may do. After its session with the controller,
-    /// another broker may have taken them over. The only broker of a cluster needs no session.
+    /// True if this broker has a session with the controller, and may therefore run jobs that only one node
+    /// may run. Once the session has expired, another broker may have taken them over. The only broker of a
+    /// cluster needs no session.
     #[must_use]
     pub fn has_session(&self) -> bool {
         self.parts.standing.has_session()
     }
 
-    /// Notes that a schema registry owns `_schemas` for the next `ms` milliseconds.
+    /// Records that a schema registry owns `_schemas` for the next `ms` milliseconds.
     pub fn claim_schemas(&self, ms: i64) {
         *self.schemas_claimed_until.lock() = self.parts.registry.clock.ticks().plus(ms);
     }
 
-    /// True while the last [claim](Self::claim_schemas) lasts.
+    /// True until the last [claim](Self::claim_schemas) expires.
     #[must_use]
     pub fn are_schemas_claimed(&self) -> bool {
         self.parts.registry.clock.ticks() < *self.schemas_claimed_until.lock()
     }
 
-    /// True if this broker is cut off from the cluster, and sends its clients elsewhere (ADR 0048).
+    /// True if this broker has fenced itself because it is isolated from the cluster, and sends its clients
+    /// to other brokers (ADR 0048).
     #[must_use]
     pub fn is_aside(&self) -> bool {
         self.parts.standing.is_aside()
@@ -249,8 +254,8 @@ impl ReplicaManager {
         self.parts.registry.node
     }
 
-    /// Returns the newest image. If [`topic`](Self::topic) has found nothing, this image shows why: an image
-    /// is stored before its topics change.
+    /// Returns the newest image. If [`topic`](Self::topic) has found nothing, this image shows why, because
+    /// an image is stored before the hosted topics are updated to match it.
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.parts.registry.image()
@@ -266,7 +271,7 @@ impl ReplicaManager {
     /// the same `Arc` while the configuration stays the same: a new one updates all replicas.
     pub fn apply_image(&self, image: &Arc<Image>, config: &Arc<BrokerConfig>) {
         if self.parts.dirs.opened().len() > 1 && self.is_changed_by(image, config) {
-            // This thread must not be caught by a disk that has just begun to hang.
+            // Probe the disks first, so that this thread does not block on one that has just begun to hang.
             self.parts.dirs.wait_for_probes();
         }
         self.hosting.lock().apply(image, config);
@@ -284,17 +289,21 @@ impl ReplicaManager {
         self.parts.registry.remote.get_or_init(|| remote);
     }
 
-    /// Holds doubtful replicas of these untiered topics like tiered ones. Call it before the first image.
+    /// Names the untiered topics that the bucket has a description of, which suggests that the metadata is
+    /// older than their tiering. Like tiered replicas, their replicas may have to be compared with the bucket
+    /// before they lead. Call it before the first image.
     pub fn doubt_untiered(&self, described: std::collections::BTreeSet<TopicId>) {
         self.hosting.lock().described = described;
     }
 
-    /// Waits for elected replicas that may be behind the bucket. Only one task may wait.
+    /// Waits for new pending leaders: elected replicas whose logs may be behind remote storage. Only one task
+    /// may wait.
     pub async fn newly_held(&self) -> Vec<Held> {
         self.newly_held.take().await
     }
 
-    /// Lets a held replica lead, unless its election is over or its disk hangs. May wait for the disk.
+    /// Lets a pending leader start serving, unless its leader epoch is over or its disk hangs. May block on
+    /// the disk.
     pub fn release(&self, held: &Held) {
         self.hosting.lock().release(held);
     }
@@ -323,7 +332,7 @@ impl ReplicaManager {
         self.parts.registry.by_id(id)
     }
 
-    /// Returns all topics with replicas here, and the traffic of all topics since the start.
+    /// Returns all topics with replicas on this broker, and the total traffic of all topics since startup.
     #[must_use]
     pub fn traffic(&self) -> (Vec<Arc<HostedTopic>>, Traffic) {
         self.parts.registry.traffic()
@@ -334,8 +343,8 @@ impl ReplicaManager {
         self.parts.registry.each(f);
     }
 
-    /// Returns a counter of changes that replicas' views do not show, such as a failed log dir. When it
-    /// changes, fetch sessions check all their partitions.
+    /// Returns a counter of the changes that the views of the replicas do not show, such as a failed log
+    /// directory. When it changes, fetch sessions check all their partitions.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.parts.registry.generation()
@@ -345,7 +354,7 @@ impl ReplicaManager {
     /// only in-sync replica. The [`Ticket`] tells when acks=all may be answered.
     ///
     /// # Errors
-    /// The refusal with Kafka's error code. Nothing was written.
+    /// The reason for the rejection, with Kafka's error code. Nothing was written.
     pub fn append(
         &self,
         replica: &Arc<Replica>,
@@ -355,10 +364,11 @@ impl ReplicaManager {
         self.append_for(None, replica, records, options, None)
     }
 
-    /// Same as [`append`](Self::append). A new producer of `client` needs room in the memory for producers.
+    /// Same as [`append`](Self::append), but a new producer of `client` is admitted only if there is memory
+    /// for its state, and `inspector` may reject the records.
     ///
     /// # Errors
-    /// Also [`ProduceRefusal::no_memory`], and the refusal of the inspector.
+    /// As for `append`, plus [`ProduceRefusal::no_memory`] and the inspector's rejection.
     pub fn append_for(
         &self,
         client: Option<&Creator<'_>>,
@@ -367,7 +377,8 @@ impl ReplicaManager {
         options: &AppendOptions<'_>,
         inspector: Option<&mut (dyn Inspector + '_)>,
     ) -> Result<Appended, ProduceRefusal> {
-        // A batch with acks=all is safe, because a replaced leader cannot commit it.
+        // This broker may no longer be the leader, so a batch with acks=1 could be lost. One with acks=all is
+        // safe, because a replaced leader cannot commit it.
         if options.acks == 1 && self.parts.standing.awaits_metadata() {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
@@ -380,8 +391,8 @@ impl ReplicaManager {
     }
 
     /// Deletes the records before an offset of each partition (DeleteRecords); -1 stands for the high
-    /// watermark. A ticket is ready once all replicas on active brokers have deleted them. Retention removes
-    /// the files later. Results are in the order of the partitions.
+    /// watermark. Each [`Ticket`] is ready once all replicas on active brokers have deleted the records.
+    /// Retention removes the files later. The results are in the order of the partitions.
     ///
     /// # Errors
     /// - `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`
@@ -410,24 +421,24 @@ impl ReplicaManager {
         self.parts.assignments.wake();
     }
 
-    /// Notes a follower's fetch, which shows that the follower has all records before `fetch.offset`. `epoch`
-    /// is the leader epoch of the view that answered the fetch. In another epoch, the fetch is ignored,
-    /// because the log may have been truncated since. It is also ignored if [`Replica::check_follower`]
-    /// refuses the follower.
+    /// Records a follower's fetch, which shows that the follower has all records before `fetch.offset`.
+    /// `epoch` is the leader epoch in which the fetch was answered. If the epoch has changed, the fetch is
+    /// ignored, because the log may have been truncated since. It is also ignored if
+    /// [`Replica::check_follower`] rejects the follower.
     pub fn follower_fetched(&self, replica: &Replica, epoch: LeaderEpoch, fetch: FollowerFetch) {
         if replica.follower_fetched(epoch, fetch) {
             self.parts.in_sync.propose(replica.id());
         }
     }
 
-    /// Removes and returns the in-sync sets to propose to the controller (AlterPartition). The caller reports
-    /// each answer with [`isr_answered`](Self::isr_answered).
+    /// Removes and returns the ISR changes to propose to the controller (AlterPartition). The caller reports
+    /// each response with [`isr_answered`](Self::isr_answered).
     #[must_use]
     pub fn take_isr_proposals(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         self.parts.in_sync.take()
     }
 
-    /// Reports the controller's answer to a proposal.
+    /// Reports the controller's response to a proposal.
     pub fn isr_answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrAnswer) {
         self.parts.in_sync.answered(vec![(id, asked, answer)]);
     }
@@ -439,8 +450,9 @@ impl ReplicaManager {
         (self.parts.registry.config().replica_lag_time_max_ms / 4).clamp(1, MAX_FULL_CHECK_INTERVAL_MS)
     }
 
-    /// True if a follower gets no records of this partition for now. The follower is throttled and not in
-    /// sync, and this broker has reached the rate for throttled followers (KIP-73).
+    /// True if a follower must not be sent records of this partition for now, because the partition is
+    /// throttled, the follower is not in sync, and this broker has exceeded its leader replication quota
+    /// (KIP-73).
     #[must_use]
     pub fn is_throttled(&self, replica: &Replica, follower: NodeId) -> bool {
         self.is_leader_throttled(replica)
@@ -465,50 +477,52 @@ impl ReplicaManager {
         self.parts.replication.max_lag()
     }
 
-    /// Returns the number of offline log dirs: those that could not be opened, and those that failed since.
+    /// Returns the number of offline log directories: those that could not be opened, and those that have
+    /// failed since.
     #[must_use]
     pub fn failed_dirs(&self) -> usize {
         self.parts.dirs.failed()
     }
 
-    /// Watches the number of offline log dirs. It changes once their replicas are out of service.
+    /// Watches the number of offline log directories. It changes only after their replicas are out of
+    /// service.
     #[must_use]
     pub fn watch_failed_dirs(&self) -> watch::Receiver<usize> {
         self.parts.dirs.watch_failures()
     }
 
-    /// True if the log dir with this path is offline.
+    /// True if the log directory with this path is offline.
     #[must_use]
     pub fn is_dir_offline(&self, path: &Path) -> bool {
         let is_online = self.parts.dirs.online().any(|dir| dir.path().as_os_str() == path.as_os_str());
         !is_online && self.parts.dirs.at(path).is_err_and(|code| code == ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
-    /// True if the log dir with this path gets no new replicas (KIP-1066).
+    /// True if the log directory with this path gets no new replicas (KIP-1066).
     #[must_use]
     pub fn is_dir_cordoned(&self, path: &Path) -> bool {
         is_cordoned(&self.config(), path)
     }
 
-    /// Returns the health of the online log dirs, in the order of `log.dirs`.
+    /// Returns the health of the online log directories, in the order of `log.dirs`.
     #[must_use]
     pub fn dir_status(&self) -> Vec<DirStatus> {
         self.parts.dirs.online().map(|dir| DirStatus::of(dir)).collect()
     }
 
-    /// Returns the ids of the online log dirs.
+    /// Returns the ids of the online log directories.
     #[must_use]
     pub fn online_dir_ids(&self) -> Vec<Uuid> {
         self.parts.dirs.ids(|dir| !dir.is_offline())
     }
 
-    /// Returns the ids of the log dirs that failed since the start.
+    /// Returns the ids of the log directories that have failed since startup.
     #[must_use]
     pub fn offline_dir_ids(&self) -> Vec<Uuid> {
         self.parts.dirs.ids(|dir| dir.is_offline())
     }
 
-    /// Returns the ids of the log dirs that get no new replicas (KIP-1066).
+    /// Returns the ids of the log directories that get no new replicas (KIP-1066).
     #[must_use]
     pub fn cordoned_dir_ids(&self) -> Vec<Uuid> {
         let config = self.parts.registry.config();
@@ -520,33 +534,34 @@ impl ReplicaManager {
         self.parts.registry.cordon_changed.notified().await;
     }
 
-    /// Describes the online log dirs, in the order of `log.dirs`. `wanted` picks the partitions.
+    /// Describes the online log directories, in the order of `log.dirs`. `wanted` selects the partitions.
     #[must_use]
     pub fn describe_dirs(&self, wanted: impl Fn(&TopicPartition) -> bool) -> Vec<DescribedDir> {
         describe(&self.parts.dirs, &self.parts.registry, wanted)
     }
 
-    /// Moves a replica to the log dir with this path (AlterReplicaLogDirs). If the replica is already there,
-    /// cancels its move to another dir. A replica that does not exist yet will be created in that dir.
+    /// Moves a replica to the log directory with this path (AlterReplicaLogDirs). If the replica is already
+    /// there, cancels its move to another directory. A replica that does not exist yet will be created in
+    /// that directory.
     ///
     /// # Errors
     /// - `INVALID_TOPIC_EXCEPTION` if the name is too long for a future log
     /// - `LOG_DIR_NOT_FOUND`
-    /// - `INVALID_REPLICA_ASSIGNMENT` if the dir is cordoned
-    /// - `KAFKA_STORAGE_ERROR` if the old or the new dir is offline
+    /// - `INVALID_REPLICA_ASSIGNMENT` if the directory is cordoned
+    /// - `KAFKA_STORAGE_ERROR` if the old or the new directory is offline
     /// - `UNKNOWN_TOPIC_OR_PARTITION` if the cluster has no such partition
     /// - `REPLICA_NOT_AVAILABLE` if the replica does not exist here yet
     pub fn alter_log_dir(&self, name: &TopicPartition, path: &str) -> Result<(), ErrorCode> {
         self.hosting.lock().alter_log_dir(name, path)
     }
 
-    /// Waits until each disk has answered a probe, or hangs. Moves after this call do not wait for a hung
-    /// disk.
+    /// Waits until each disk has completed a probe or is known to hang, so that a move after this call does
+    /// not block on a hung disk.
     pub fn probe_dirs(&self) {
         self.parts.dirs.wait_for_probes();
     }
 
-    /// Waits until the controller knows the log dirs of all replicas (KIP-858).
+    /// Waits until the controller knows the log directories of all replicas (KIP-858).
     pub async fn dirs_assigned(&self) {
         self.parts.assignments.finished().await;
     }
@@ -558,7 +573,7 @@ impl ReplicaManager {
         self.upkeep.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
     }
 
-    /// Brings the next periodic check of retention forward. Does not wait for it.
+    /// Schedules the next retention check as soon as possible, without waiting for it.
     pub fn check_retention_soon(&self) {
         self.upkeep.iter().for_each(|upkeep| upkeep.retention.make_room());
     }
@@ -579,7 +594,7 @@ impl ReplicaManager {
         self.parts.dirs.online().for_each(|dir| flusher::flush(dir, &self.parts.registry, &|| false));
     }
 
-    /// Writes all checkpoints now, also Kafka's files.
+    /// Writes all checkpoints now, including Kafka's checkpoint files.
     pub fn checkpoint(&self) {
         for upkeep in &self.upkeep {
             upkeep.checkpoint_logs();

@@ -13,12 +13,13 @@ pub struct ReplicaOptions {
     pub config: Arc<BrokerConfig>,
     /// Counters of the node.
     pub metrics: Arc<Metrics>,
-    /// Log dirs that could not be opened. A replica that may be in one of them is not created elsewhere.
+    /// Log directories that could not be opened. A replica that may be in one of them is not created
+    /// elsewhere.
     pub offline_dirs: Vec<PathBuf>,
-    /// Number of appended bytes after which a checkpoint is written early. This limits the work of a restart
-    /// after a kill.
+    /// Number of appended bytes after which a checkpoint is written early. This limits the recovery work
+    /// after a crash.
     pub checkpoint_bytes: u64,
-    /// The memory for the producers of all partitions. The coordinators share it.
+    /// The memory pool for the producer state of all partitions, which is shared with the coordinators.
     pub state_memory: Arc<StateMemory>,
 }
 

@@ -58,15 +58,16 @@ use crate::{
 /// DeleteRecords requests that wait until all replicas have deleted the records before an offset.
 type WaitingDeletions = Vec<(Offset, Arc<Pending>)>;
 
-/// State behind the replica's lock.
+/// The mutable state of a replica, behind its state lock.
 pub(crate) struct Owned {
     pub(crate) partition: Partition,
-    /// `None` once the replica was removed from this broker. Without the turn, also during an append.
+    /// `None` once the replica was removed from this broker. Readers that do not hold the `turn` lock also
+    /// see `None` during an append.
     pub(crate) log: Option<Log>,
-    /// Copy in another log dir that will replace the log (KIP-113).
+    /// The copy in another log directory that will replace the log (KIP-113).
     pub(crate) future: Option<Arc<FutureLog>>,
-    /// `Some` while the log is compacted. A copy to another log dir begins afterwards, and ends the
-    /// compaction early by `true`.
+    /// `Some` while the log is being compacted. A move to another log directory sets the flag to abort the
+    /// compaction, and begins to copy only afterward.
     pub(crate) cleaning: Option<Arc<AtomicBool>>,
     pub(crate) acks: WaitingAcks<Arc<Pending>>,
     pub(crate) deletions: WaitingDeletions,
@@ -78,17 +79,19 @@ pub(crate) struct Owned {
     pub(crate) unsynced_records: i64,
     /// True while the log must be synced before its end is acknowledged or reported.
     pub(crate) owes_sync: bool,
-    /// True while a reassignment adds this replica, until the replica is in sync.
+    /// True while a reassignment is adding this replica, until the replica is in sync.
     pub(crate) is_newcomer: bool,
-    /// True if the metadata lists this replica as in sync, or as eligible to lead.
+    /// True if the metadata lists this replica in the ISR or ELR.
     pub(crate) is_eligible: bool,
-    /// Bytes appended since the last snapshot of the producers.
+    /// Bytes appended since the last producer snapshot.
     pub(crate) bytes_since_snapshot: usize,
-    /// The share of the producers in the node's memory.
+    /// The memory that the producer state uses, as counted in the node's memory pool.
     pub(crate) producer_memory: Holding,
-    /// True if the log has said that the disk has no room for a refill.
+    /// True if the disk has too little free space for a resync. The error is logged only when this becomes
+    /// true.
     pub(crate) lacks_room: bool,
-    /// True if the producers were read without some damaged batches. They are read again after the repair.
+    /// True if the producer state is incomplete, because corrupt batches were skipped when it was rebuilt. It
+    /// is rebuilt again after the repair.
     pub(crate) lacks_producers: bool,
 }
 
@@ -106,7 +109,7 @@ impl Owned {
     }
 }
 
-/// Reason for which a replica leaves the in-sync set, and must not lead.
+/// Reason why a replica leaves the ISR and marks itself ineligible for leadership.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Withdrawal {
     Hang = 1,
@@ -130,23 +133,24 @@ pub struct Replica {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) remote: RemoteHandle,
 
-    /// Replaced when the log moves to another dir. Stored only under the lock.
+    /// Replaced when the log moves to another directory, and only under the lock.
     place: ArcSwap<Place>,
     pub(crate) settings: ArcSwap<TopicConfig>,
     waiters: Waiters,
     removed: AtomicBool,
-    /// The present reasons of [`Withdrawal`], as bits.
+    /// Bit set of the [`Withdrawal`] reasons that currently apply.
     pub(crate) withdrawals: AtomicU8,
-    /// True if a damaged batch may be a marker that the producers lack. Reads with `read_committed` fail
-    /// meanwhile.
+    /// True if a corrupt batch may be a transaction marker that the producer state lacks. Reads with
+    /// `read_committed` fail until it is repaired.
     pub(crate) may_lack_aborts: AtomicBool,
-    /// The end of the last batch whose producer has not waited for the followers.
+    /// The log end offset after the last append with acks=0 or acks=1, whose producer did not wait for the
+    /// followers.
     pub(crate) unconfirmed_end: AtomicI64,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
-    /// True while the agenda holds a sync of this replica.
+    /// True while a sync of this replica is scheduled in the `agenda` of its log directory.
     sync_planned: AtomicBool,
-    /// Orders the changes of the log. Taken before `owned`, see [`locks`].
+    /// The writer lock, which serializes changes to the log. Taken before `owned`, see [`locks`].
     turn: Mutex<()>,
     owned: Mutex<Owned>,
     view: Mutex<View>,
@@ -211,7 +215,8 @@ impl Replica {
         self.place().dir.activity.state()
     }
 
-    /// Handles an error of the log. A damaged segment is repaired. Otherwise the dir [fails](Dir::fail).
+    /// Handles a storage error of the log. A corrupt segment is scheduled for repair, and any other error is
+    /// passed to [`Dir::fail`].
     pub(crate) fn fail(&self, fault: &Fault) {
         let place = self.place();
         match fault.unreadable_segment() {
@@ -221,7 +226,7 @@ impl Replica {
         }
     }
 
-    /// Asks for the repair of all known damage.
+    /// Requests the repair of all known corruption in the log.
     pub(crate) fn report_damage(&self) {
         let place = self.place();
         place.reader.damage().iter().for_each(|damage| place.dir.suspect(self.id(), damage.segment));
@@ -250,14 +255,15 @@ impl Replica {
         self.place.load_full()
     }
 
-    /// True if the log's dir has failed or hangs.
+    /// True if the log's directory has failed or its disk hangs.
     #[must_use]
     pub fn is_offline(&self) -> bool {
         let dir = &self.place().dir;
         dir.is_offline() || dir.hangs()
     }
 
-    /// True if this leader's disk hangs, and a producer gains nothing from an error. Its batch should wait.
+    /// True if this replica leads, its disk hangs, and an error would not help producers, because they have
+    /// nowhere else to write. Their batches should then wait for the disk.
     #[must_use]
     pub fn awaits_disk(&self) -> bool {
         let dir = &self.place().dir;
@@ -280,7 +286,8 @@ impl Replica {
         self.withdrawals.load(Ordering::Acquire) & reason as u8 != 0
     }
 
-    /// Returns the dir that the controller must know for this replica.
+    /// Returns the directory id to report to the controller for this replica, which is a special id while the
+    /// replica is ineligible.
     pub(crate) fn reported_dir(&self) -> Option<uuid::Uuid> {
         let is_withdrawn = self.is_withdrawn();
         self.place().dir.id().map(|own| if is_withdrawn { ottla_metadata::directory::WITHDRAWN } else { own })
@@ -291,8 +298,8 @@ impl Replica {
         !self.removed.load(Ordering::Acquire) && !self.is_offline()
     }
 
-    /// Reads the log with `read`. If the log has moved to another dir, reads it there. If the disk fails, the
-    /// dir goes offline.
+    /// Reads the log with `read`, and retries in the new location if the log has moved to another directory.
+    /// If the disk fails, the directory goes offline.
     ///
     /// # Errors
     /// `KAFKA_STORAGE_ERROR`; `NOT_LEADER_OR_FOLLOWER` if the log was removed; `OFFSET_OUT_OF_RANGE`.
@@ -311,21 +318,21 @@ impl Replica {
                 self.fail(&fault);
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
-            // A move that fails at its end puts the log back to its old place.
+            // A move that fails in its last step restores the log in its old location.
             if Arc::ptr_eq(&place, &self.place_after_move()) && place.reader.is_removed() {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         }
     }
 
-    /// Plans a sync of the log, unless one is planned already.
+    /// Schedules a sync of the log, unless one is already scheduled.
     pub(crate) fn plan_sync(self: &Arc<Self>, at: Millis) {
         if !self.sync_planned.swap(true, Ordering::AcqRel) {
             self.place().dir.agenda.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
         }
     }
 
-    /// Asks the dir's sync threads to sync all records of the log.
+    /// Asks the sync threads of the log directory to sync all records of the log.
     pub fn sync_ticket(&self) -> Ticket {
         let place = self.place();
         let end = place.reader.log_end();
@@ -366,7 +373,7 @@ impl Replica {
         *self.view.lock()
     }
 
-    /// Returns the topic's rules for schemas, if it has any.
+    /// Returns the topic's schema validation settings, if it has any.
     #[must_use]
     pub fn schema_validation(&self) -> Option<Arc<ottla_config::SchemaValidation>> {
         self.settings.load().schema_validation.clone()
@@ -393,8 +400,8 @@ impl Replica {
     /// Returns whole batches, from the one that holds `from` to the current end of the log.
     ///
     /// Coordinators load their state from these batches. They read beyond the high watermark, because a new
-    /// leader does not know yet how much was acknowledged. Memory use is limited to the largest batch and the
-    /// reader's chunk.
+    /// leader does not know yet how much was acknowledged. Memory use is limited to the largest batch plus
+    /// the reader's buffer.
     pub fn batches(self: &Arc<Self>, from: Offset) -> impl Iterator<Item = Result<Batch, ReadError>> + use<> {
         let end = self.view().log_end;
         let replica = Arc::clone(self);
@@ -444,7 +451,7 @@ impl Replica {
         self.peek_unless(DiskState::Stalls, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
-    /// Returns the in-sync followers. Consumers may read from them (KIP-392). Empty on a follower.
+    /// Returns the in-sync followers, which consumers may read from (KIP-392). Empty on a follower.
     #[must_use]
     pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
         self.peek_unless(DiskState::Stalls, |owned| {
@@ -455,8 +462,8 @@ impl Replica {
         .unwrap_or_default()
     }
 
-    /// True if this follower is in sync and has all records, and no change of the in-sync set is pending.
-    /// Another fetch from the same offset would then change nothing.
+    /// True if this follower is in sync and has all records, and no ISR change is pending. Another fetch from
+    /// the same offset would then change nothing.
     #[must_use]
     pub fn has_no_news(&self, broker: NodeId) -> bool {
         self.peek(|owned| owned.partition.has_no_news(broker))
@@ -492,11 +499,12 @@ impl Replica {
 
 impl SyncTarget for Replica {
     fn sync(&self) {
-        // Cleared first, so that a concurrent append plans the next sync.
+        // Cleared first, so that a concurrent append schedules the next sync.
         self.sync_planned.store(false, Ordering::Release);
         let place = self.place();
         if place.dir.check(place.reader.sync_up_to(place.reader.log_end())).is_some() {
-            // Appends and other syncs may have run meanwhile. So only the log knows how many records remain.
+            // Appends and other syncs may have run in the meantime, so only the log knows how many records
+            // remain unsynced.
             self.with(|owned| {
                 let reader = &self.place().reader;
                 owned.unsynced_records =

@@ -1,4 +1,4 @@
-//! The parts of the replica manager, connected in one place.
+//! Creates the components of the replica manager and wires them together.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::{
     replication::{fetcher::Replication, isr::InSync, leaderless::Leaderless, throttle::Throttles},
 };
 
-/// The parts of the replica manager. Each has its own state. A part uses only the parts above it in this
-/// list.
+/// The components of the replica manager. Each has its own state, and uses only the components above it in
+/// this list.
 #[derive(Clone)]
 pub(crate) struct Parts {
     /// Replicas by topic, and the metadata image.
@@ -21,13 +21,13 @@ pub(crate) struct Parts {
     pub(crate) dirs: Arc<Dirs>,
     pub(crate) throttles: Arc<Throttles>,
     pub(crate) standing: Arc<SharedStanding>,
-    /// Proposals of in-sync sets.
+    /// Proposes ISR changes to the controller.
     pub(crate) in_sync: Arc<InSync>,
-    /// Reports of logs without a leader.
+    /// Reports the logs of partitions without a leader.
     pub(crate) leaderless: Arc<Leaderless>,
-    /// Reports of log dirs to the controller.
+    /// Reports the log directory of each replica to the controller.
     pub(crate) assignments: Arc<Assignments>,
-    /// Moves of replicas between log dirs.
+    /// Moves replicas between log directories.
     pub(crate) moves: Arc<Moves>,
 
     /// Fetchers, which follow leaders.

@@ -15,15 +15,16 @@ use ottla_types::Offset;
 
 pub(crate) use self::memory::ProducerMemory;
 
-/// Maximum number of aborted transactions that are stored while the partition is locked.
+/// Maximum number of aborted transactions that are written to the RocksDB store at a time, while the
+/// partition is locked.
 pub(crate) const ABORTED_STEP: usize = 4096;
 
-/// Writes a snapshot of a partition's producers. Empty if there are none.
+/// Serializes a snapshot of a partition's producer state. Empty if there are no producers.
 pub(crate) fn snapshot_of(partition: &Partition) -> Bytes {
     snapshot(partition.producers())
 }
 
-/// Writes a snapshot of the producers before a new log start.
+/// Serializes a snapshot of the producer state before a new log start offset.
 pub(crate) fn snapshot_before(partition: &Partition, log_start: Offset) -> Bytes {
     snapshot(&partition.producers().before(log_start))
 }
@@ -32,7 +33,7 @@ pub(crate) fn snapshot(producers: &ProducerTable) -> Bytes {
     if producers.is_blank() { Bytes::new() } else { producers.snapshot() }
 }
 
-/// Reads a snapshot. `None` if it is damaged: then the log has to be read instead.
+/// Parses a snapshot. `None` if it is corrupt, in which case the log must be replayed instead.
 pub(crate) fn from_snapshot(bytes: &[u8]) -> Option<ProducerTable> {
     if bytes.is_empty() {
         return Some(ProducerTable::default());
@@ -41,9 +42,9 @@ pub(crate) fn from_snapshot(bytes: &[u8]) -> Option<ProducerTable> {
     table.inspect_err(|error| tracing::warn!("{error}: the log is read from its start instead")).ok()
 }
 
-/// Applies a batch of the log to the producers. The log does not store the time of an append. So the batch's
-/// largest timestamp is used instead, as in Kafka. The node's clock is no limit: at a start, it may be far
-/// behind.
+/// Applies a batch of the log to the producer state. The log does not store the time of an append, so the
+/// batch's largest timestamp is used instead, as in Kafka. It is not capped at the node's clock, which may be
+/// far behind at startup.
 pub(crate) fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Option<&Batch>) {
     let facts = BatchInfo::from(header);
     let appended = facts.max_timestamp;
@@ -54,8 +55,8 @@ pub(crate) fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, 
     }
 }
 
-/// Rebuilds the producers of a log from its newest valid snapshot. Skips batches that cannot be read, and
-/// returns the first error beside the producers.
+/// Rebuilds the producer state of a log from its newest valid snapshot and the batches after it. Skips
+/// batches that cannot be read, and returns the first error along with the state.
 pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Option<Fault>) {
     let mut holding = memory.for_loading().holding();
     let reader = log.reader();

@@ -1,4 +1,4 @@
-//! The replicas of this broker, found by topic id or name without a lock.
+//! The replicas of this broker, with lock-free lookup by topic id or name.
 
 use std::{
     collections::HashMap,
@@ -48,7 +48,7 @@ impl HostedTopic {
 struct Topics {
     by_id: HashMap<TopicId, Arc<HostedTopic>>,
     by_name: HashMap<Arc<str>, Arc<HostedTopic>>,
-    /// Traffic of removed topics, so that the sums over all topics never fall.
+    /// Traffic of removed topics, so that the totals over all topics never decrease.
     gone: Arc<Traffic>,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct Registry {
     pub(crate) cordon_changed: Notify,
     /// Replaced as a whole, so that readers need no lock.
     topics: ArcSwap<Topics>,
-    /// Counts changes that replicas' views do not show, such as a failed log dir.
+    /// Counts the changes that the views of the replicas do not show, such as a failed log directory.
     generation: AtomicU64,
     /// Epoch of this broker's registration; -1 before the first one.
     broker_epoch: AtomicI64,
@@ -116,7 +116,7 @@ impl Registry {
         self.config.load()
     }
 
-    /// Replaces the configuration. True if it is another one.
+    /// Replaces the configuration. Returns true if it is a different `Arc` than before.
     pub(crate) fn replace_config(&self, config: &Arc<BrokerConfig>) -> bool {
         let before = self.config.swap(Arc::clone(config));
         if before.dirs.cordoned != config.dirs.cordoned {
@@ -126,7 +126,7 @@ impl Registry {
     }
 
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<HostedTopic>> {
-        // Callers may ask once per partition of a request, so a huge name must not be hashed.
+        // Callers may look up the name once per partition of a request, so avoid hashing a huge one.
         if name.len() > MAX_TOPIC_NAME { None } else { self.topics.load().by_name.get(name).cloned() }
     }
 
@@ -147,7 +147,7 @@ impl Registry {
         self.topics.load().by_id.values().cloned().collect()
     }
 
-    /// Returns all topics with replicas here, and the traffic of all topics since the start.
+    /// Returns all topics with replicas on this broker, and the total traffic of all topics since startup.
     pub(crate) fn traffic(&self) -> (Vec<Arc<HostedTopic>>, Traffic) {
         let topics = self.topics.load();
         let all = topics.by_id.values().fold(Traffic::default(), |all, topic| all.plus(&topic.traffic));
@@ -181,7 +181,7 @@ impl Registry {
         topics.by_id.values().flat_map(|topic| topic.replicas()).cloned().collect()
     }
 
-    /// Returns the log dir to which the cluster has assigned this broker's replica of a partition.
+    /// Returns the log directory that the metadata assigns to this broker's replica of a partition.
     pub(crate) fn assigned_dir(&self, id: TopicPartitionId) -> Option<Uuid> {
         self.image.load().partition_by_id(id.topic, id.partition)?.directory_of(self.node)
     }

@@ -7,8 +7,8 @@ use ottla_storage::LogConfig;
 use ottla_storage_core::compaction::CleaningLimits;
 use ottla_types::fixed_topic_configs;
 
-/// Returns the settings of a topic with the configs `own`. The fixed configs of an internal topic win over
-/// these, and over the broker's defaults.
+/// Returns the effective settings of a topic whose overrides are `own`. The fixed settings of an internal
+/// topic take precedence over these and over the broker's defaults.
 pub(crate) fn topic_settings(config: &BrokerConfig, topic: &str, own: &Overrides) -> Arc<TopicConfig> {
     let fixed = fixed_topic_configs(topic);
     if fixed.is_empty() {
@@ -46,7 +46,7 @@ pub(crate) fn cleaning_limits(topic: &TopicConfig) -> CleaningLimits {
     }
 }
 
-/// True if a log dir takes no new replicas (KIP-1066).
+/// True if a log directory takes no new replicas (KIP-1066).
 pub(crate) fn is_cordoned(config: &BrokerConfig, dir: &Path) -> bool {
     let is_dir = |path: &String| std::path::absolute(path).is_ok_and(|path| path == dir);
     config.dirs.cordoned.iter().any(|path| path == "*" || is_dir(path))

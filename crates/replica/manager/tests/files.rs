@@ -1,5 +1,5 @@
-//! Runs out of file descriptors. This file is a process of its own, because the limit applies to the whole
-//! process.
+//! Tests a broker that runs out of file descriptors. This is a separate test binary, because the limit
+//! applies to the whole process.
 
 #[path = "it/support/mod.rs"]
 mod support;

@@ -1,4 +1,4 @@
-//! A broker on a full disk: a small file system in memory, in a mount namespace of its own.
+//! Tests a broker on a full disk, which is a small tmpfs in a separate mount namespace.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -19,9 +19,9 @@ const ONE: AppendOptions<'static> =
 /// Environment variable that is set in the child process.
 const CHILD: &str = "OTTLA_REPLICA_FULL_DISK";
 
-/// Runs one test of this file again, with temporary directories on a disk of 96 MB.
-/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user
-/// namespaces.
+/// Runs one test of this file in a child process whose temporary directories are on a disk of 96 MB. The
+/// names of the callers end with `_a_small_disk`, so that `scripts/test` can skip them where user namespaces
+/// are unavailable.
 fn on_a_small_disk(test: &str) {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let script = "mount -t tmpfs -o size=96m tmpfs \"$0\" && exec \"$@\"";
@@ -37,7 +37,8 @@ fn on_a_small_disk(test: &str) {
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
 }
 
-/// Starts the broker without cleaner threads, and waits until the store's reserve is filled.
+/// Starts the broker without cleaner threads, and waits until the disk space for the RocksDB store is
+/// reserved.
 fn start(node: &Node) -> Arc<ReplicaManager> {
     let manager = node.start_with(|options| Arc::make_mut(&mut options.config).cleaner.enable = false);
     let reserve = node.path().join("__cluster_metadata-2147483647/reserve");
@@ -130,7 +131,8 @@ fn child_is_elected_on_a_full_disk() {
     assert_eq!(replica.view().high_watermark, 2);
 }
 
-/// Gives the only log of a stopped node a loss, which an election must remove from the store.
+/// Flags the only log of a stopped node as having lost records. An election must clear that flag in the
+/// RocksDB store.
 fn lose_first_record(node: &Node) {
     let dir = node.open_dir();
     let collect = Collect::default();
@@ -154,7 +156,8 @@ fn child_compacts_on_a_nearly_full_disk() {
     let node = Node::new();
     let manager = start(&node);
     let replica = compacted(&node, &manager, "2000000", 5);
-    // One cleaned segment could now replace all others, but the disk has no room for a copy of all.
+    // One cleaned segment could now replace all others, but the disk has too little space to copy them all at
+    // once.
     set(&node, &manager, "internal.segment.bytes", "1000000000");
     write_other_file(&node, 40_000_000);
     manager.compact_logs();

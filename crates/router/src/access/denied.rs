@@ -23,8 +23,8 @@ pub(crate) fn without_authorizer(ctx: &RequestContext) -> Option<ApiError> {
     ctx.authorizer.is_none().then(error)
 }
 
-/// Returns an error if the client may not change the configuration of brokers. Brokers ask this before they
-/// check the new values, because that check reads files. As in Kafka, this error has no text.
+/// Returns an error if the client may not change the configuration of brokers. Brokers call this before they
+/// validate the new values, because validation reads files. As in Kafka, this error has no message.
 pub(crate) fn check_broker_change(ctx: &RequestContext, kind: i8) -> Result<(), ApiError> {
     let is_broker = matches!(ResourceType(kind), ResourceType::BROKER | ResourceType::BROKER_LOGGER);
     if is_broker {

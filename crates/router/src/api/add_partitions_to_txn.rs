@@ -60,7 +60,8 @@ impl AddPartitionsToTxn {
             return self.coordinators.submit(&id, VerifyPartitions { producer, partitions });
         }
         let client_version = if is_from_broker { 2 } else { 0 };
-        // Requests for other transactions share the broker's connection, and their responses come in order.
+        // A broker's request must not wait for the previous transaction to end, because requests for other
+        // transactions share its connection, and responses are sent in order.
         let waits = !is_from_broker;
         self.coordinators.submit(&id, AddPartitions { producer, partitions, client_version, waits })
     }
@@ -119,7 +120,8 @@ impl Handler for AddPartitionsToTxn {
                     .with_topics(request.v3_and_below_topics),
             ]
         };
-        // Each change writes all partitions of its transaction, so a request gets one per transaction.
+        // Each change writes all partitions of its transaction to the log, so a request may make only one
+        // change per transaction.
         let mut seen = HashSet::new();
         let submit = |one: &AddPartitionsToTxnTransaction| {
             if !one.verify_only && !seen.insert(one.transactional_id.clone()) {
@@ -149,7 +151,7 @@ fn refuse_topics(
     if !denied.contains(&true) {
         return None;
     }
-    // One error keeps all partitions from being added.
+    // If one partition has an error, none is added.
     let errors = topics.iter().zip(denied).flat_map(|(topic, is_denied)| {
         topic.partitions.iter().map(move |index| match image.partition(&topic.name, *index) {
             _ if is_denied => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -200,7 +202,7 @@ fn results(
         Ok(errors) => (errors, ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error) => (Vec::new(), error),
     };
-    // Kafka merges repeats only if each partition has its own result.
+    // Kafka merges duplicate topics and partitions only if each partition has its own result.
     let merges = verifies
         || errors.contains(&ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         || errors.contains(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);

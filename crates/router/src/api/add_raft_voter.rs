@@ -53,7 +53,7 @@ impl Handler for AddRaftVoter {
 }
 
 impl ControllerRequest for AddRaftVoterRequest {
-    /// The voters are part of raft's state, not of the metadata image.
+    /// The voters are part of the Raft state, not of the metadata image.
     const CHANGES_METADATA: bool = false;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AddRaftVoterResponse {

@@ -2,7 +2,7 @@
 //!
 //! Sets and removes the quotas of users, client ids, pairs of both, and addresses. Version 1 is flexible.
 //!
-//! Not done: host names instead of addresses.
+//! Not implemented: host names in place of IP addresses.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 

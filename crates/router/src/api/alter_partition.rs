@@ -1,6 +1,6 @@
 //! AlterPartition (56), versions 2–3 (KIP-497, KIP-704, KIP-903).
 //!
-//! The leader of a partition reports a changed in-sync set. Version 3 adds the broker epochs of the in-sync
+//! The leader of a partition reports a change of the ISR. Version 3 adds the broker epochs of the in-sync
 //! replicas.
 
 use std::ops::RangeInclusive;

@@ -21,7 +21,8 @@ use crate::{
     text::message,
 };
 
-/// Longest time for which a response waits for syncs. The reassignments then go on in the background.
+/// Maximum time that a response waits for leaders to sync their logs. After that, the reassignments continue
+/// in the background.
 const MAX_SYNC_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) type AlterPartitionReassignments = OnController<AlterPartitionReassignmentsRequest>;
@@ -58,8 +59,9 @@ impl CommandRequest for AlterPartitionReassignmentsRequest {
 
 /// Serves the API on a broker.
 ///
-/// Kafka removes replicas at once if it need not copy records. Ottla first lets the leader sync. The response
-/// waits for that, so that the client's next request sees the same as on Kafka.
+/// Kafka removes replicas immediately if no records have to be copied, whereas Ottla first lets the leader
+/// sync its log to disk. The response waits for that, so that the client's next request sees the same state
+/// as on Kafka.
 pub(crate) struct OnBroker {
     pub(crate) controller: Forwarded<AlterPartitionReassignments>,
     pub(crate) image: Arc<ImageCell>,
@@ -91,7 +93,8 @@ impl Handler for OnBroker {
     }
 }
 
-/// True if a partition that the controller has accepted waits for its leader's sync.
+/// True if a partition whose reassignment the controller has accepted is still waiting for its leader to sync
+/// its log.
 fn awaits_sync(image: &Image, response: &AlterPartitionReassignmentsResponse) -> bool {
     response.responses.iter().any(|answer| {
         let topic = image.topic(&answer.name);

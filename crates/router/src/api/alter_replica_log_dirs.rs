@@ -1,7 +1,8 @@
 //! AlterReplicaLogDirs (34), versions 1–2 (KIP-113).
 //!
-//! Moves replicas of this broker to other log dirs. The response is sent when the moves have started.
-//! DescribeLogDirs shows their progress. If a request names a partition in two dirs, the last one counts.
+//! Moves replicas of this broker to other log directories. The response is sent when the moves have started,
+//! and DescribeLogDirs shows their progress. If a request names a partition in two directories, the last one
+//! wins.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -62,7 +63,7 @@ impl Handler for AlterReplicaLogDirs {
         let count =
             results.iter().flat_map(|topic| &topic.partitions).filter(|one| one.error_code == 0).count();
         if count > 0 {
-            tracing::info!("{} has chosen the log dirs of {count} replicas", ctx.principal);
+            tracing::info!("{} assigned log directories to {count} replicas", ctx.principal);
         }
         Reply::Now(AlterReplicaLogDirsResponse::default().with_results(results))
     }

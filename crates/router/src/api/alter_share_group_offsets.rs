@@ -1,6 +1,6 @@
 //! AlterShareGroupOffsets (91), version 0 (KIP-932).
 //!
-//! Sets start offsets of a share group without members. Creates the group if it does not exist.
+//! Sets the start offsets of a share group that has no members, and creates the group if it does not exist.
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -56,7 +56,7 @@ impl Handler for AlterShareGroupOffsets {
     }
 }
 
-/// The results of the checks, and the offsets that have passed them.
+/// The result of validating each requested partition, and the offsets that passed validation.
 #[derive(Default)]
 struct Plan {
     results: Vec<Topic>,
@@ -92,12 +92,13 @@ impl Plan {
                 }
                 result.partitions.push(partition);
             }
-            // As in Kafka, a refused topic shows only through its partitions.
+            // As in Kafka, a refused topic appears in the response only if it has partitions to carry the
+            // error.
             if found.is_ok() || !result.partitions.is_empty() {
                 plan.results.push(result.with_topic_name(named.topic_name));
             }
         }
-        // Refused topics come first. They have no id.
+        // Sort refused topics first, which are the ones without an id.
         plan.results.sort_by_key(|topic| !topic.topic_id.is_nil());
         plan
     }

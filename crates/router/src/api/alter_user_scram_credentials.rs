@@ -1,6 +1,6 @@
 //! AlterUserScramCredentials (51), version 0 (KIP-554).
 //!
-//! Adds, replaces and removes the credentials of users for SCRAM.
+//! Adds, replaces and removes the SCRAM credentials of users.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 

@@ -4,8 +4,9 @@
 //! they authenticate. The router answers unknown versions with error 35 in version 0 (KIP-511); see
 //! [`unsupported`].
 //!
-//! Versions: 3 adds the client's software and the features (KIP-584); 4 can have features with minimum level
-//! 0, which older versions omit; 5 checks the cluster and node that the client expects (KIP-1242).
+//! Versions: 3 adds the client's software name and version, and the features (KIP-584); 4 can list features
+//! with minimum level 0, which older versions omit; 5 checks the cluster and node that the client expects
+//! (KIP-1242).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -23,7 +24,7 @@ use ottla_types::{ErrorCode, NodeId};
 
 use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served, text::wire};
 
-/// Longest padding of a broker's probe that the response repeats, in bytes (ADR 0048).
+/// Maximum size in bytes of the padding in another broker's probe that the response echoes (ADR 0048).
 const MAX_PADDING: usize = 16 << 10;
 
 pub(crate) struct ApiVersions {
@@ -37,7 +38,8 @@ pub(crate) struct ApiVersions {
 }
 
 impl ApiVersions {
-    /// `served` are the APIs to list, in this order, including ApiVersions. Only Ottla sees the private ones.
+    /// `served` are the APIs to list, in this order, including ApiVersions. Private APIs are listed only to
+    /// clients whose software name is `ottla`.
     pub(crate) fn new(
         served: &[Served],
         image: Arc<ImageCell>,
@@ -104,8 +106,9 @@ impl Handler for ApiVersions {
 }
 
 impl ApiVersions {
-    /// Returns the APIs to list. Client telemetry (KIP-714) is listed only while a subscription exists.
-    /// Clients that find it write a log line. It is always served: connected clients may still use it.
+    /// Returns the APIs to list. Client telemetry (KIP-714) is listed only while a subscription exists,
+    /// because clients log a line when they see it. It is always served, though, because clients that are
+    /// already connected may still use it.
     fn listed(&self) -> Vec<ApiVersion> {
         let mut listed = self.advertised.clone();
         if !self.image.load().configs.has_any(ResourceType::CLIENT_METRICS) {

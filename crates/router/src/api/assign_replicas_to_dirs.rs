@@ -1,6 +1,6 @@
 //! AssignReplicasToDirs (73), version 0 (KIP-858).
 //!
-//! A broker reports which of its log dirs hold which replicas.
+//! A broker reports which of its log directories hold which replicas.
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,8 @@
 //! BrokerHeartbeat (63), versions 0–2 (KIP-631, KIP-858).
 //!
 //! Keeps a broker's session alive. The request can also ask to unfence the broker, or start its controlled
-//! shutdown. Versions: 1 adds failed log dirs; 2 adds cordoned log dirs, which get no new replicas.
+//! shutdown. Versions: 1 adds failed log directories; 2 adds cordoned log directories, which get no new
+//! replicas.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

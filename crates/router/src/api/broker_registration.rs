@@ -1,15 +1,15 @@
 //! BrokerRegistration (62), versions 0–4 (KIP-631, KIP-858, KIP-903).
 //!
 //! A broker registers when it starts, and gets a new broker epoch. Requests with an older epoch are refused,
-//! because they come from an earlier process. Versions: 2 adds log dirs; 3 and 4 add the broker epoch before
-//! the last clean shutdown.
+//! because they come from an earlier process. Versions: 2 adds log directories; 3 and 4 add the broker epoch
+//! before the last clean shutdown.
 //!
-//! A broker may restart right after it was killed. The controller would refuse the new process until the
-//! session of the old process ends. To avoid that wait, the controller ends the old session if all of this
-//! holds:
-//! - The broker has the same log dirs. Only one process at a time can open them.
-//! - Its listeners have the same addresses.
-//! - The connection of the old process's last heartbeat is closed.
+//! If a broker restarts right after it was killed, the controller would refuse the new process until the
+//! session of the old one expires. To avoid that wait, the controller ends the old session early if all of
+//! the following are true:
+//! - The new process has one of the old one's log directories, which only one process at a time can open.
+//! - Its listeners have the same addresses as before.
+//! - The connection that carried the old process's last heartbeat is closed.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -114,7 +114,7 @@ mod tests {
         }
     }
 
-    /// Broker 1 is registered with log dir 5 and port 9092.
+    /// Returns an image in which broker 1 is registered with log directory 5 and port 9092.
     fn image() -> Arc<ImageCell> {
         let at = BrokerEndpoint::default().with_name("A".into()).with_host("h".into()).with_port(9092);
         let record = RegisterBrokerRecord::default()

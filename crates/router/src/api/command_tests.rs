@@ -1,6 +1,6 @@
-//! Tests APIs that the controller decides. The request reaches the controller unchanged, and its answer
-//! returns unchanged. A controller that is not active returns NOT_CONTROLLER, so that clients look for the
-//! active one.
+//! Tests the APIs that are executed by the controller. The request must reach the controller unchanged, and
+//! its response must come back unchanged. A controller that is not active returns NOT_CONTROLLER, so that
+//! clients look for the active one.
 
 use std::sync::Arc;
 
@@ -33,8 +33,9 @@ use crate::{
     testing::{FakeQuorum, answer as answer_of, ask, context},
 };
 
-/// Sends a request to the active controller, which returns `answer`, and to another one. Returns the command,
-/// both responses, and whether the second one leads the sender to another controller.
+/// Sends a request to the active controller, which returns `answer`, and to an inactive one. Returns the
+/// submitted command, both responses, and whether the second response tells the sender to try another
+/// controller.
 async fn both<H: Handler>(
     make: impl Fn(Arc<dyn Quorum>) -> H,
     version: i16,

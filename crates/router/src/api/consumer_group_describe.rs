@@ -51,7 +51,7 @@ impl Handler for ConsumerGroupDescribe {
     }
 }
 
-/// Describes groups for one client.
+/// Builds group descriptions according to the permissions of one client.
 struct Viewer<'a> {
     ctx: &'a RequestContext,
     image: &'a Image,
@@ -69,7 +69,7 @@ impl Viewer<'_> {
 
     fn group(&self, id: &str, found: &DescribedConsumerGroup) -> Result<DescribedGroup, ApiError> {
         let members: Vec<Member> = found.group.members.iter().map(|member| self.member(member)).collect();
-        // As in Kafka, only assigned topics need the permission. Subscriptions do not.
+        // As in Kafka, the client needs Describe on the assigned topics, but not on the subscribed ones.
         let assignments = members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
         let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
         check_described(self.ctx, topics.map(|topic| topic.topic_name.as_str()))?;
@@ -99,7 +99,7 @@ impl Viewer<'_> {
                 subscription.topics.iter().map(|name| TopicName(wire(name))).collect(),
             )
             .with_subscribed_topic_regex(Some(wire(&subscription.regex)))
-            // A member has a partition until it confirms the revocation.
+            // A member owns a partition until it acknowledges the revocation.
             .with_assignment(self.assignment(current.assigned.keys().chain(current.revoking.keys())))
             .with_target_assignment(self.assignment(target.iter()))
             .with_member_type(if subscription.classic.is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER })

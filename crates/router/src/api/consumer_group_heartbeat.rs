@@ -27,7 +27,7 @@ use crate::{
     text::{message, shared, wire},
 };
 
-/// The compiling of regular expressions. One may take 30 ms.
+/// Runs the compilation of regular expressions, which may take 30 ms each.
 static PATTERNS: Computations = Computations::new();
 
 /// Maximum length in bytes of a pattern, as in [`Pattern`]. A longer one is refused without parsing.
@@ -53,7 +53,7 @@ impl Handler for ConsumerGroupHeartbeat {
             return Reply::Now(refusal(&ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()));
         }
         let answer = ask_for(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
-        // The coordinator has copies, so the request's frame can be freed.
+        // The coordinator has its own copy of the data, so the request's frame can be freed.
         answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }
 }
@@ -79,20 +79,21 @@ fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
     }
 }
 
-/// Returns the reason if a pattern is refused.
+/// Returns the reason why a pattern is invalid, or `None` if it is valid.
 fn mistake(pattern: &str) -> Option<Arc<str>> {
     if pattern.len() > MAX_PARSED {
         return Some(format!("it is longer than {MAX_PARSED} bytes").into());
     }
     Pattern::new(pattern).is_none().then(|| match Parser::new().parse(pattern) {
         Err(error) => error.kind().to_string().into(),
-        Ok(_) => "it is too costly, or has an unsupported class or flag".into(),
+        Ok(_) => "it is too complex, or uses an unsupported character class or flag".into(),
     })
 }
 
 fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
     let topics = request.topic_partitions.as_ref()?;
-    // A join must not list a topic, even without partitions. A null list gets the same error.
+    // A joining member must not list any owned topic, even one without partitions. Returning `None` gives it
+    // the same error as a null list.
     if request.member_epoch == JOIN_EPOCH && !topics.is_empty() {
         return None;
     }
@@ -103,7 +104,8 @@ fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
     Some(partitions.collect())
 }
 
-/// Returns the filter for the topics of regular expressions. It holds neither the frame nor the connection.
+/// Returns the ACL filter for the topics that match a subscription's regular expression. The filter keeps
+/// neither the request's frame nor the connection alive.
 fn topic_filter(ctx: &RequestContext) -> Option<TopicFilter> {
     let authorizer = ctx.authorizer.clone()?;
     let principal = ctx.principal.clone();

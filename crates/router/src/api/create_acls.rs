@@ -16,7 +16,7 @@ use crate::{
     text::{UNKNOWN_ACL_CODE, message},
 };
 
-/// The permission type of an ACL that denies.
+/// Wire value of the ACL permission type DENY.
 const DENY: i8 = 2;
 
 /// Serves the API on a controller.
@@ -46,7 +46,8 @@ impl CommandRequest for CreateAclsRequest {
 }
 
 impl Revocation for CreateAclsRequest {
-    /// The first ACL of a resource ends `allow.everyone.if.no.acl.found` for it.
+    /// Even an ALLOW ACL can revoke access, because `allow.everyone.if.no.acl.found` stops applying to a
+    /// resource once it has an ACL.
     fn may_revoke(&self, config: &BrokerConfig) -> bool {
         config.authorizer.allows_without_acls || self.creations.iter().any(|acl| acl.permission_type == DENY)
     }

@@ -27,14 +27,16 @@ pub(crate) type CreateTopics = OnController<CreateTopicsRequest>;
 
 impl ControllerRequest for CreateTopicsRequest {
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<CreateTopicsResponse> {
-        // An old id gives access to the records of a deleted topic, under any name.
+        // Undeleting a topic by its old id exposes its records under any name that the client chooses, so it
+        // requires Alter on the cluster.
         if self.topics.iter().any(|topic| Undelete::of(topic).is_some())
             && let Err(code) = ctx.check(Operation::Alter, Resource::CLUSTER)
         {
             return Authorization::refuse(self.refuse(ctx.api_version, &code.into()));
         }
         let topic = |topic: &CreatableTopic| -> String { topic.name.to_string() };
-        // Brokers create internal topics, and topics that a client may create by using them.
+        // ClusterAction is enough, because brokers create internal topics and auto-create topics on behalf of
+        // clients.
         let may_create_all = ctx.would_allow(Operation::Create, Resource::CLUSTER)
             || ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER);
         let refused = if may_create_all {
@@ -45,7 +47,7 @@ impl ControllerRequest for CreateTopicsRequest {
             let error = ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.");
             Self::default().with_topics(topics).refuse(ctx.api_version, &error).topics
         };
-        // The response has the settings of new topics, which not every client may see.
+        // The response includes the configs of the new topics, which require DescribeConfigs.
         let sees = |topic: &&CreatableTopic| {
             ctx.would_allow(Operation::DescribeConfigs, Resource::topic(&topic.name))
         };

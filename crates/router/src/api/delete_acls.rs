@@ -1,4 +1,4 @@
-//! DeleteAcls (31), versions 1–3 (KIP-140, KIP-290, KIP-373): deletes the ACLs that filters accept.
+//! DeleteAcls (31), versions 1–3 (KIP-140, KIP-290, KIP-373): deletes the ACLs that match the filters.
 //!
 //! Without an authorizer, the error is SECURITY_DISABLED. Version 3 adds the resource type of users.
 

@@ -1,7 +1,7 @@
 //! DeleteGroups (42), versions 0–3.
 //!
-//! Deletes groups without members, and their offsets (KIP-229). The answer for a share group waits until
-//! the share coordinators have deleted its state.
+//! Deletes empty groups and their offsets (KIP-229). For a share group, the response waits until the share
+//! coordinators have deleted its state.
 //!
 //! Versions: 3 adds an error message, which Kafka sets for streams groups only.
 

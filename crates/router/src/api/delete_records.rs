@@ -1,8 +1,9 @@
 //! DeleteRecords (21), versions 0–2 (KIP-107).
 //!
-//! Moves the log start of partitions: to an offset, or with -1 to the high watermark. The response is sent
-//! when all replicas on active brokers have moved their log start. The response has the lowest of these
-//! offsets. Retention later deletes the segments before it.
+//! Advances the log start offset of partitions to the given offset, or to the high watermark if that offset
+//! is -1. The response is sent once all replicas on active brokers have advanced their log start offset, and
+//! reports the lowest of these offsets (the low watermark). The segments below it are deleted later by
+//! retention.
 //!
 //! Versions: 2 is flexible.
 
@@ -31,15 +32,15 @@ pub(crate) struct DeleteRecords {
     pub(crate) replicas: Arc<ReplicaManager>,
 }
 
-/// A deletion on this leader, and the low watermark right after it.
+/// The leader replica whose records were deleted, and its low watermark right after the deletion.
 type Deleted = (Arc<Replica>, Offset);
 
 /// The result for one partition.
 type Outcome = (TopicKey, i32, Result<Deleted, ErrorCode>);
 
 impl DeleteRecords {
-    /// Deletes records, and syncs the new log starts to the disk, which blocks. Returns a ticket for each
-    /// successful deletion.
+    /// Deletes records and syncs the new log start offsets to disk, which blocks the thread. Returns a
+    /// pending acknowledgement for each successful deletion.
     fn delete(&self, wanted: BTreeMap<(TopicKey, i32), Offset>) -> (Vec<Outcome>, Vec<Ticket>) {
         let found: Vec<_> = wanted.keys().map(|(topic, partition)| self.find(topic, *partition)).collect();
         let permitted = found.iter().zip(wanted.values());
@@ -97,7 +98,7 @@ impl Handler for DeleteRecords {
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let timeout = millis(request.timeout_ms);
-        // If the request names a partition twice, the last offset counts.
+        // If the request names a partition twice, the last offset wins.
         let mut wanted = BTreeMap::new();
         for topic in request.topics {
             let name = TopicKey::from(topic.name);

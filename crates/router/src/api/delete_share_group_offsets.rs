@@ -1,6 +1,6 @@
 //! DeleteShareGroupOffsets (92), version 0 (KIP-932).
 //!
-//! Deletes the state that a share group without members has for topics.
+//! Deletes a share group's state for the given topics. The group must have no members.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -74,7 +74,7 @@ fn check(ctx: &RequestContext, image: &Image, topics: &[NamedTopic]) -> Vec<Topi
 fn fail(topic: &mut Topic, error: &ApiError) {
     topic.error_code = error.code.0;
     topic.error_message = explanation(error);
-    // Kafka names no id for a topic without offsets.
+    // Kafka omits the topic id if the group has no offsets for the topic.
     if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
         topic.topic_id = TopicId::default().0;
     }

@@ -47,8 +47,8 @@ impl Handler for DeleteTopics {
         }
         let image = self.image.load();
         if image.position.offset < 0 {
-            // After a start, a controller can be active before the handlers have the topics. The sender tries
-            // again.
+            // Right after startup, a controller can be active before the handlers have an image with the
+            // topics. This error makes the sender retry.
             return Authorization::refuse(request.refuse(ctx.api_version, &ErrorCode::NOT_CONTROLLER.into()));
         }
         let mut refused = Vec::new();
@@ -67,7 +67,7 @@ impl Handler for DeleteTopics {
                 (None, None) => Some(ApiError::new(ErrorCode::UNKNOWN_TOPIC_ID, UNKNOWN_ID)),
             };
             let Some(error) = error else { return true };
-            // The name of an id is a secret for clients that may not describe the topic.
+            // Reveal the name behind a topic id only to clients that may describe the topic.
             let shown =
                 by_id.filter(|known| ctx.would_allow(Operation::Describe, Resource::topic(&known.name)));
             let name = topic.name.clone().or_else(|| shown.map(|known| TopicName(wire(&known.name))));
@@ -92,13 +92,14 @@ impl Handler for DeleteTopics {
     }
 }
 
-/// Returns an error if the client may not delete the topic. The controller never gets such a topic, even if
-/// it does not exist: the controller's state is newer than this image, and may have the topic already.
+/// Returns an error if the client may not delete the topic. Such a topic is never passed to the controller,
+/// even if it does not exist in this image, because the controller's state may be newer and already contain
+/// it.
 fn denial(ctx: &RequestContext, image: &Image, name: &str) -> Option<ApiError> {
     if ctx.allows(Operation::Delete, Resource::topic(name)) {
         return None;
     }
-    // A client may learn that a topic does not exist if the client may describe the name.
+    // Only a client with Describe on the name may learn that the topic does not exist.
     let is_absent =
         image.topic(name).is_none() && ctx.would_allow(Operation::Describe, Resource::topic(name));
     Some(match is_absent {
@@ -155,8 +156,8 @@ mod tests {
 
     const SECRET: Uuid = Uuid::from_u128(7);
 
-    /// Asks for the deletion of a topic by name and by id. Returns the errors, and the number of topics that
-    /// the controller gets.
+    /// Requests the deletion of a topic, once by name and once by id. Returns the errors, and the number of
+    /// topics that reached the controller.
     async fn delete(
         image: &Image,
         operation: Operation,

@@ -1,4 +1,4 @@
-//! DescribeAcls (29), versions 1–3 (KIP-140, KIP-290, KIP-373): lists the ACLs that a filter accepts.
+//! DescribeAcls (29), versions 1–3 (KIP-140, KIP-290, KIP-373): lists the ACLs that match a filter.
 //!
 //! Every node answers from its own metadata. Without an authorizer, the error is SECURITY_DISABLED. Version 3
 //! adds the resource type of users.

@@ -1,7 +1,8 @@
 //! DescribeClientQuotas (48), versions 0–1 (KIP-546, KIP-612).
 //!
-//! Lists the quotas whose entity has the requested parts: a user, a client id or an address, each by name, as
-//! the default, or any. With `strict`, the entity has no other parts. Version 1 is flexible.
+//! Lists the quotas whose entity matches all components of the filter. A component selects a user, a client
+//! id or an IP address, and matches an exact name, the default entity, or any name. With `strict`, the entity
+//! must have no other components. Version 1 is flexible.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -24,7 +25,7 @@ pub(crate) struct DescribeClientQuotas {
     pub(crate) image: Arc<ImageCell>,
 }
 
-/// The wanted name of one part of an entity.
+/// How one component of the filter matches entity names.
 #[derive(Clone, Copy, PartialEq)]
 enum Match<'a> {
     /// This name. `None` stands for the default entity.
@@ -51,7 +52,7 @@ impl Handler for DescribeClientQuotas {
         let image = self.image.load();
         let mut entries: Vec<EntryData> = Vec::new();
         let mut last: Option<&QuotaEntity> = None;
-        // The quotas of one entity follow each other.
+        // The quotas of one entity are adjacent in the map.
         for ((entity, key), quota) in image.security.quotas.iter() {
             if !accepts(&wanted, request.strict, entity) {
                 continue;
@@ -79,7 +80,7 @@ fn refused(error: &ApiError) -> DescribeClientQuotasResponse {
         .with_entries(None)
 }
 
-/// Returns the wanted names by type.
+/// Parses the filter into one matcher per entity type.
 ///
 /// # Errors
 /// INVALID_REQUEST or UNSUPPORTED_VERSION with Kafka's texts.

@@ -68,8 +68,8 @@ impl Handler for DescribeCluster {
     }
 }
 
-/// Refuses a request for another endpoint type than that of this listener, `known`. Returns `None` if the
-/// type matches.
+/// Returns an error response if the requested endpoint type differs from `known`, the type of this listener.
+/// Returns `None` if the type matches.
 pub(crate) fn refuse(
     request: &DescribeClusterRequest,
     known: i8,

@@ -45,12 +45,13 @@ const DESCRIBED: [ResourceType; 5] = [
     ResourceType::GROUP,
 ];
 
-/// The parts of a resource that decide its entries: the type, whether the name is empty, and its own values.
+/// Everything that determines a resource's config entries: its type, whether its name is empty, and its
+/// overrides.
 type Described<'a> = (ResourceType, bool, &'a ConfigValues);
 
 pub(crate) struct DescribeConfigs {
     pub(crate) image: Arc<ImageCell>,
-    /// The values at start, from file, environment and arguments.
+    /// The static configuration, as read at startup from the file, the environment and the arguments.
     pub(crate) started_with: Arc<Settings>,
     pub(crate) node_id: NodeId,
     pub(crate) loggers: Loggers,
@@ -143,7 +144,7 @@ impl Handler for DescribeConfigs {
         // As in Kafka, an unknown type fails the whole request.
         let mut kinds = resources.iter().map(|resource| ResourceType(resource.resource_type));
         let unknown = kinds.find(|kind| !DESCRIBED.contains(kind));
-        // Most resources have the same values, and then share the texts of their entries.
+        // Most resources have identical overrides, so cache their entries and share the strings.
         let mut described: HashMap<Described<'_>, Vec<DescribeConfigsResourceResult>> = HashMap::new();
         let results = resources.iter().map(|resource| {
             let result = DescribeConfigsResult::default()
@@ -164,8 +165,8 @@ impl Handler for DescribeConfigs {
     }
 }
 
-/// Merges duplicate resources, so that a small request cannot cause a huge response. The name of a broker has
-/// several spellings (`1`, `01`).
+/// Merges duplicate resources, so that a small request cannot cause a huge response. Brokers are compared by
+/// their parsed id, because an id has several spellings (`1`, `01`).
 fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
     let key = |resource: &DescribeConfigsResource| {
         let kind = resource.resource_type;

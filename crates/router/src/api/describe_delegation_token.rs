@@ -25,7 +25,7 @@ use crate::{Authorization, Handler, Reply, RequestContext, tokens::may_use_token
 
 pub(crate) struct DescribeDelegationToken {
     image: Arc<ImageCell>,
-    /// `delegation.token.secret.key`. `None` if there are no tokens.
+    /// `delegation.token.secret.key`. `None` if delegation tokens are disabled.
     secret: Option<String>,
 }
 
@@ -111,8 +111,8 @@ mod tests {
     use super::*;
     use crate::testing::{answer, context, only};
 
-    /// Compares each principal once. If it were compared with each owner, this test would take several
-    /// minutes.
+    /// Each principal must be looked up only once. If it were compared with every requested owner, this test
+    /// would take several minutes.
     #[tokio::test]
     async fn answers_requests_with_many_owners() {
         let mut image = Image::new();

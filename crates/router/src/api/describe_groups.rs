@@ -64,7 +64,7 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// True if clients of the version know GROUP_ID_NOT_FOUND here.
+/// True if this version reports an unknown group as GROUP_ID_NOT_FOUND.
 fn has_group_id_not_found(version: i16) -> bool {
     version >= 6
 }

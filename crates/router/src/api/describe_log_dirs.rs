@@ -1,7 +1,7 @@
 //! DescribeLogDirs (35), versions 1–5 (KIP-113, KIP-827, KIP-1066).
 //!
-//! Lists the logs in each of this broker's log dirs, and the unfinished copies of logs that are being moved
-//! there. Versions: 3 adds an error for the whole response, 4 the size of the volume, 5 whether the dir is
+//! Lists the logs in each of this broker's log directories, including the future replicas that are being
+//! moved there. Versions: 3 adds a top-level error, 4 the size of the volume, 5 whether the directory is
 //! cordoned.
 
 use std::{
@@ -25,7 +25,7 @@ use crate::{Authorization, Handler, Reply, RequestContext, text::wire};
 
 pub(crate) struct DescribeLogDirs {
     replicas: Arc<ReplicaManager>,
-    /// Paths of all log dirs, offline ones too, in the order of `log.dirs`.
+    /// Paths of all log directories, including offline ones, in the order of `log.dirs`.
     dirs: Vec<std::path::PathBuf>,
 }
 
@@ -75,7 +75,7 @@ impl Handler for DescribeLogDirs {
 }
 
 fn result(dir: DescribedDir) -> DescribeLogDirsResult {
-    // As in Kafka, a size that exceeds the field is returned as the greatest number.
+    // As in Kafka, a size that does not fit the field is returned as `i64::MAX`.
     let bytes = |bytes: Option<u64>| bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
     // The logs are sorted by name.
     let topics = dir.logs.chunk_by(|a, b| a.name.topic == b.name.topic).map(|logs| {

@@ -4,8 +4,8 @@
 //! request to the active controller. On a controller's listener, other controllers return
 //! NOT_LEADER_OR_FOLLOWER.
 //!
-//! The returned high watermark is above every change that the controller has confirmed. To wait for such a
-//! change, other nodes request the high watermark and wait until their own metadata has reached it.
+//! The returned high watermark covers every change that the controller has acknowledged. A node that needs to
+//! see such a change therefore requests the high watermark, and waits until its own metadata has reached it.
 //!
 //! Versions: 1 adds the times of the last fetch and of the last caught-up fetch; 2 adds directory ids, error
 //! messages and the listeners of the voters.
@@ -44,9 +44,10 @@ pub(crate) struct DescribeQuorum {
 }
 
 impl DescribeQuorum {
-    /// Returns the quorum's view. The view can be slightly older than the last answered change, but the image
-    /// never is. So the high watermark comes from the newer of the two. As in Kafka, the leader's own times
-    /// are the present time, so that a client can tell which voters have answered since its request.
+    /// Returns the current view of the quorum. The view can lag slightly behind the last acknowledged change,
+    /// but the image never does, so the high watermark is taken from whichever is newer. As in Kafka, the
+    /// leader's own timestamps are set to the current time, so that a client can tell which voters have
+    /// responded since its request.
     fn view(&self) -> QuorumView {
         let mut view = self.quorum.view();
         view.high_watermark = view.high_watermark.max(self.image.load().position.offset + 1);
@@ -100,8 +101,8 @@ impl Handler for DescribeQuorum {
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        // Brokers wait with this request until they have a change. They may fetch the whole metadata log
-        // anyway.
+        // Brokers use this request to wait until they have caught up with a change. ClusterAction is enough
+        // for that, because it allows fetching the whole metadata log anyway.
         match ctx.would_allow(Operation::ClusterAction, Resource::CLUSTER) {
             true => Authorization::Pass,
             false => request.authorize(ctx),
@@ -112,7 +113,7 @@ impl Handler for DescribeQuorum {
         Reply::Now(self.describe(&request, ctx.api_version))
     }
 
-    /// The forwarding broker finds the error in the partition of the response.
+    /// Always false, because the forwarding broker checks the partition-level error itself.
     fn says_not_controller(_: &Self::Response) -> bool {
         false
     }
@@ -196,7 +197,7 @@ mod tests {
         DescribeQuorumRequest::default().with_topics(vec![topic])
     }
 
-    /// Returns a node of the cluster whose responses were recorded.
+    /// Returns a controller in the same state as the Kafka cluster whose responses were recorded.
     fn node(is_active: bool) -> DescribeQuorum {
         let quorum = FakeQuorum::new(is_active);
         let voter = |id: i32, at: i64| ReplicaView {

@@ -1,9 +1,10 @@
 //! DescribeShareGroupOffsets (90), versions 0–1 (KIP-932).
 //!
 //! Start offsets come from the share coordinators. A partition without stored state has the start offset -1.
-//! As in Kafka, an error of its share coordinator looks the same.
+//! As in Kafka, the same is returned if its share coordinator fails with an error.
 //!
-//! Versions: 1 adds the lag (KIP-1226): the records from the start offset on that are not finished.
+//! Versions: 1 adds the lag (KIP-1226), which is the number of records at or after the start offset whose
+//! delivery is not complete.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -41,9 +42,10 @@ use crate::{
     topics::log_ends::{Ends, LogEnds, Side},
 };
 
-/// Maximum number of summaries that one request waits for at a time. The others follow.
+/// Maximum number of state summaries that one request reads concurrently.
 const SUMMARIES_AT_ONCE: usize = 256;
-/// Time after which a request asks for no more summaries. Their partitions get the start offset -1.
+/// Time after which a request stops reading state summaries, and returns -1 as the start offset of the
+/// remaining partitions.
 const SUMMARIES_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Summaries = BTreeMap<ShareKey, StateSummary>;
@@ -54,7 +56,8 @@ pub(crate) struct DescribeShareGroupOffsets {
     pub(crate) log_ends: Arc<LogEnds>,
 }
 
-/// A group of the request. The coordinator's answer is there if the client wants all partitions.
+/// One group of the request. If the client wants all of its partitions, `all` is the pending query for them
+/// to the group coordinator.
 struct Wanted {
     group: Group,
     all: Option<Pending<BTreeMap<TopicId, StateTopic>>>,
@@ -70,10 +73,11 @@ impl Handler for DescribeShareGroupOffsets {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
-        // Leaders ask which of their partitions have queues.
+        // Brokers skip the ACL checks, because they use this API to find the share groups of the partitions
+        // that they lead.
         let ctx = &super::share_group_describe::rights(ctx);
         let image = self.groups.image.get();
-        // Repeated requests for all partitions of a group could cause a huge response.
+        // Drop repeated requests for all partitions of a group, which could cause a huge response.
         let mut seen = HashSet::new();
         let named = request.groups.into_iter();
         let named = named.filter(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
@@ -180,7 +184,7 @@ fn keys(groups: &[Group], image: &Image) -> Vec<ShareKey> {
     keys.into_iter().collect()
 }
 
-/// Asks the share coordinators. The result lacks the share partitions with errors.
+/// Reads the state summaries from the share coordinators, omitting the share partitions that fail.
 async fn summaries(store: &Arc<StateStore>, keys: Vec<ShareKey>) -> Summaries {
     let mut summaries = Summaries::new();
     let deadline = Instant::now() + SUMMARIES_TIMEOUT;
@@ -192,7 +196,7 @@ async fn summaries(store: &Arc<StateStore>, keys: Vec<ShareKey>) -> Summaries {
         if Instant::now() >= deadline {
             break;
         }
-        // Coordinators on this broker may answer at once. Other connections must get their turn.
+        // Local coordinators may respond immediately, so yield to avoid starving other connections.
         ottla_service::yield_now().await;
     }
     summaries
@@ -203,7 +207,8 @@ fn has_lag(summary: &StateSummary) -> bool {
     summary.start != UNKNOWN_START && summary.finished != -1
 }
 
-/// True if the response has the lag (KIP-1226). Brokers ask each other without it, which needs no log ends.
+/// True if the response has the lag (KIP-1226). Brokers query each other with version 0, which avoids looking
+/// up the high watermarks.
 fn shows_lag(version: i16) -> bool {
     version >= 1
 }

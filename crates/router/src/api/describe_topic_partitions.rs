@@ -1,10 +1,10 @@
 //! DescribeTopicPartitions (75), version 0 (KIP-966).
 //!
-//! The response has topics in the order of their names and at most `response_partition_limit` partitions.
+//! The response lists topics sorted by name, with at most `response_partition_limit` partitions in total.
 //! `next_cursor` names the topic and the partition at which the client's next request continues.
 //!
-//! The error is INVALID_REQUEST if the cursor's partition is negative, or if the request names topics but not
-//! the cursor's topic.
+//! The error is INVALID_REQUEST if the cursor's partition is negative, or if the request lists topics and the
+//! cursor's topic is not among them.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -89,7 +89,7 @@ impl Handler for DescribeTopicPartitions {
     }
 }
 
-/// Returns INVALID_REQUEST for each requested topic, because the response has no error for the whole request.
+/// Returns INVALID_REQUEST for each requested topic, because the response has no top-level error.
 fn refused(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let topics = request.topics.iter().map(|topic| failed(&topic.name, ErrorCode::INVALID_REQUEST));
     DescribeTopicPartitionsResponse::default().with_topics(topics.collect())

@@ -1,7 +1,7 @@
 //! ElectLeaders (43), versions 0–2 (KIP-183, KIP-460).
 //!
-//! Elects leaders of the named partitions, or of all: the preferred replicas, or any live replicas (unclean
-//! election). Version 1 adds unclean elections, and an error for the whole response.
+//! Elects leaders for the named partitions, or for all partitions. A preferred election picks the preferred
+//! replica, and an unclean election any live replica. Version 1 adds unclean elections and a top-level error.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -47,7 +47,7 @@ impl CommandRequest for ElectLeadersRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=2;
 }
 
-/// True if the version has an error for the whole response.
+/// True if the version has a top-level error.
 fn has_whole_error(version: i16) -> bool {
     version >= 1
 }

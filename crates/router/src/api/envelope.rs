@@ -1,9 +1,9 @@
 //! Envelope (58), version 0 (KIP-590).
 //!
-//! A broker forwards the request of a client to the active controller, with the client's principal and
+//! A broker forwards a client's request to the active controller, together with the client's principal and
 //! address. The controller handles the inner request as if the client had sent it directly. Only requests
-//! that Kafka forwards are allowed. If the inner response contains NOT_CONTROLLER, the whole response has
-//! that error, and the broker looks for the active controller.
+//! that Kafka forwards are allowed. If the inner response contains NOT_CONTROLLER, the envelope's response
+//! gets that error too, so that the broker looks for the active controller.
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
 
@@ -66,16 +66,18 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
-    /// True if the sender may name a user (ADR 0071).
+    /// True if the sender is trusted as a cluster node, and may therefore act on behalf of a client (ADR
+    /// 0071).
     fn is_from_node(&self, ctx: &RequestContext, request: &EnvelopeRequest) -> bool {
         let image = self.image.get();
         (ctx.authorizer.is_some() && ctx.is_broker())
-            // Kafka's brokers have no proof, and their connections tell no node id.
+            // Kafka brokers do not sign their envelopes, and their connections do not identify the node, so
+            // any sender is trusted while one of them is unfenced.
             || image.brokers.values().any(|broker| !broker.runs_ottla() && !broker.fenced)
             || relay::is_envelope_from_node(request, &image)
     }
 
-    /// Returns the context of the client that the inner request counts for.
+    /// Returns the context of the client on whose behalf the inner request runs.
     fn client(&self, ctx: &RequestContext, request: &EnvelopeRequest) -> Result<RequestContext, ErrorCode> {
         let principal = request.request_principal.clone().and_then(Principal::decode);
         let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
@@ -91,11 +93,14 @@ impl Envelope {
                 ..ctx.clone()
             });
         }
-        // The sender may be an older broker. Its clients must get neither its tokens, nor its host's ACLs.
+        // The sender may be an older broker that does not sign envelopes. Accept them only for its own
+        // principal and without an authorizer, so that its clients get neither its delegation tokens nor the
+        // ACLs of its host.
         if principal == ctx.principal && ctx.authorizer.is_none() {
             return Ok(ctx.clone());
         }
-        // A fenced broker of Kafka may be alive. With this error, it tries again until it is unfenced.
+        // The sender may be a Kafka broker that is fenced but alive. This error makes it retry until it is
+        // unfenced.
         if self.image.get().brokers.values().any(|broker| !broker.runs_ottla()) {
             return Err(ErrorCode::NOT_CONTROLLER);
         }
@@ -155,12 +160,13 @@ impl Handler for Envelope {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    /// The inner request may be long, but the connection carries those of many clients.
+    /// Not `Work::Long` even if the inner request is, because the connection carries the requests of many
+    /// clients.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
         ottla_net::Work::Large
     }
 
-    /// Checks the sender. The inner request is checked for its own client.
+    /// Authorizes the forwarding broker. The inner request is authorized separately, as the original client.
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::require(ctx, Operation::ClusterAction, Resource::CLUSTER, refused)
     }
@@ -170,7 +176,7 @@ impl Handler for Envelope {
             // This connection carries the requests of many clients, so the next request need not wait for
             // this response. The forwarding broker keeps the order of each client's requests.
             Ok(reply @ (Reply::Now(_) | Reply::Later { .. })) => reply.map(seal).with_next(Next::AtOnce),
-            // Never happens: every forwarded API answers all requests.
+            // Unreachable, because every forwarded API always sends a response.
             Ok(Reply::None | Reply::NoneLater(_) | Reply::Close(_)) => {
                 Reply::Now(refused(ErrorCode::UNKNOWN_SERVER_ERROR))
             }
@@ -197,8 +203,8 @@ fn seal(answer: Option<Encoded>) -> EnvelopeResponse {
     }
 }
 
-/// Returns a frame without its length prefix. Returns `None` if a part is in a file, which forwarded APIs
-/// never have.
+/// Returns the bytes of a frame without its length prefix. Returns `None` if part of the frame is a file
+/// region, which never happens for forwarded APIs.
 fn in_memory(frame: Frame) -> Option<Bytes> {
     let mut parts = frame.0.into_iter().map(|part| match part {
         Part::Bytes(bytes) => Some(bytes),
@@ -251,7 +257,7 @@ mod tests {
         Meter::new(Arc::new(quotas), Arc::new(testing::Stopped))
     }
 
-    /// Returns metadata with a broker of Kafka. Unless it is fenced, envelopes need no proof.
+    /// Returns metadata with one Kafka broker. Unless it is fenced, envelopes need no signature.
     fn with_kafka(is_fenced: bool) -> Arc<ImageCell> {
         let mut image = Image::new();
         image.apply(&Fact::at_level(RegisterBrokerRecord::default().with_fenced(is_fenced), i16::MAX));

@@ -1,32 +1,35 @@
 //! Fetch (1), versions 4–18.
 //!
-//! Returns records from an offset on. Partitions are read in the order of the request. Batches are always
-//! whole, and the first one is returned even if it exceeds the limits (KIP-74). A partition with an error has
-//! offsets -1.
+//! Returns records starting at an offset. Partitions are read in request order. Batches are never split, and
+//! the first one is returned even if it exceeds the limits (KIP-74). The offsets of a partition with an error
+//! are -1.
 //!
-//! The response is sent at once if there are `min_bytes`, an error or a diverging epoch, or if no partition
-//! is requested. It is also sent if a partition has more records than were read, whatever limit has ended the
-//! read. Otherwise the request waits for more records, at most `max_wait_ms`. The wait also ends when a
-//! requested topic is deleted, or when a requested partition moves to another broker. A new leader also ends
-//! the wait, if the request has a leader epoch or a version before 11.
+//! The response is sent immediately if `min_bytes` are available, if there is an error or a diverging epoch,
+//! or if no partition is requested. It is also sent if a partition has more records than were read,
+//! regardless of which limit ended the read. Otherwise the request waits up to `max_wait_ms` for more
+//! records. The wait also ends when a requested topic is deleted or a requested partition moves to another
+//! broker. A leader change ends it too, provided that the request has a leader epoch or a version before 11.
 //!
-//! Versions: 4 adds the isolation level; 5 the log start; 7 sessions (KIP-227); 9 leader epochs (KIP-320); 11
-//! the rack; 12 the last fetched epoch and diverging epochs (KIP-595), and is flexible; 13 topic ids
-//! (KIP-516); 15 the replica state (KIP-903); 16 the addresses of current leaders (KIP-951); 17 the directory
-//! id; 18 the follower's high watermark (KIP-1166).
+//! Versions: 4 adds the isolation level; 5 the log start offset; 7 sessions (KIP-227); 9 leader epochs
+//! (KIP-320); 11 the rack; 12 the last fetched epoch and diverging epochs (KIP-595), and is flexible; 13
+//! topic ids (KIP-516); 15 the replica state (KIP-903); 16 the addresses of current leaders (KIP-951); 17 the
+//! directory id; 18 the follower's high watermark (KIP-1166).
 //!
-//! With `replica.selector.class`, the leader sends consumers to an in-sync replica in their rack (KIP-392). A
-//! follower serves consumers from version 11 on, up to the high watermark that it knows. For an offset
-//! outside its log, the follower returns OFFSET_OUT_OF_RANGE, and the consumer returns to the leader. Outside
-//! the in-sync set, it sends consumers with a rack back with NOT_LEADER_OR_FOLLOWER. Brokers can fetch only
-//! from the leader, and only partitions of which they have a replica.
+//! With `replica.selector.class`, the leader redirects consumers to an in-sync replica in their rack
+//! (KIP-392). From version 11 on, a follower serves consumers up to the high watermark that it knows. For an
+//! offset outside its log, it returns OFFSET_OUT_OF_RANGE, and the consumer goes back to the leader. A
+//! follower that has left the ISR sends consumers that have a rack back to the leader with
+//! NOT_LEADER_OR_FOLLOWER. Brokers can fetch only from the leader, and only partitions of which they have a
+//! replica.
 //!
-//! A response with records of a backlog may be shorter than its limits allow. It also waits up to half a
-//! second, if its reads have delayed producers (docs/adr/0050).
+//! Reads of a backlog (records that were not written recently) are throttled: the response may be smaller
+//! than its limits allow, and is delayed by up to half a second if its disk reads have slowed down producers
+//! (docs/adr/0050).
 //!
-//! Records in remote storage come from a cache (KIP-405). Their downloads run side by side, and outlive the
-//! request. The request waits for them at least `remote.fetch.max.wait.ms`, unless other partitions have
-//! records. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE instead.
+//! Records in remote storage are served from a cache (KIP-405). Their downloads run concurrently and outlive
+//! the request. Unless other partitions have records, the request waits for the downloads for up to
+//! `remote.fetch.max.wait.ms` or `max_wait_ms`, whichever is longer. A follower gets
+//! OFFSET_MOVED_TO_TIERED_STORAGE instead.
 
 mod answer;
 #[cfg(test)]
@@ -66,11 +69,12 @@ use crate::{
     topics::topic_ref::TopicRef,
 };
 
-/// Maximum number of topics and partitions that a worker serves itself. Most have no new records, and cost
-/// little.
+/// Maximum number of topics and partitions in a request that is served directly on a Tokio worker thread.
+/// Most partitions have no new records and are cheap to read.
 const FEW_PARTITIONS: u32 = 2048;
 
-/// Maximum number of partitions of a session whose waiting requests may overlap on a connection.
+/// Maximum number of partitions in a session for which a connection may have several requests waiting at
+/// once.
 const SMALL_SESSION: usize = 32;
 
 /// Settings of [`Fetch`].
@@ -85,7 +89,7 @@ pub(crate) struct FetchOptions {
     pub(crate) seed: u64,
     /// True if `replica.selector.class` sends consumers to replicas in their rack.
     pub(crate) by_rack: bool,
-    /// Gets the numbers and the memory of fetch sessions.
+    /// Receives the counts and the memory usage of fetch sessions.
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -102,7 +106,7 @@ struct FetchContext {
     by_rack: bool,
 }
 
-/// The parts of a request that apply to all its partitions.
+/// The parameters of a request that apply to all its partitions.
 #[derive(Clone, Debug)]
 struct Terms {
     reader: ReadAs,
@@ -120,12 +124,12 @@ struct Terms {
     listener: Arc<str>,
     session: SessionRequest,
     mode: Mode,
-    /// True for a broker that repairs its replica. It reads as a consumer, but with the permission of a
-    /// follower.
+    /// True if the sender is a broker that is repairing its replica. It reads like a consumer, but is
+    /// authorized like a follower.
     repairs: bool,
-    /// False when the request arrives, true when it has waited.
+    /// False for the first read of the request, and true for the reads after a wait.
     has_waited: bool,
-    /// Counts the response for a consumer's quota. `None` without quotas, and for followers.
+    /// Charges the response to the consumer's quota. `None` without quotas, and for followers.
     charge: Option<Charge>,
 }
 
@@ -163,18 +167,18 @@ impl Handler for Fetch {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let terms = self.shared.terms(ctx, &request);
-        // A small request can stand for a large session.
+        // A small incremental request can cause reads of a large session.
         let is_large = is_large(self.shared.sessions.work(&terms.session));
         block_in_place_if(is_large, || self.serve(ctx, request, terms))
     }
 }
 
-/// True if the work for this many partitions must leave the worker.
+/// True if reading this many partitions is too much work for a Tokio worker thread.
 fn is_large(partitions: usize) -> bool {
     partitions > FEW_PARTITIONS as usize
 }
 
-/// Returns a reply that leaves after `rest`.
+/// Returns a reply that is sent after the throttling delay `rest`.
 fn after(rest: Duration, reply: FetchReply) -> Reply<FetchReply> {
     if rest.is_zero() {
         return Reply::Now(reply);
@@ -184,7 +188,8 @@ fn after(rest: Duration, reply: FetchReply) -> Reply<FetchReply> {
         tokio::time::sleep(rest).await;
         reply
     });
-    // The budget for requests does not count the records. So a connection may have only one such wait.
+    // The request memory budget does not count the records, so allow only one delayed response per
+    // connection.
     rested.holding(partitions * size_of::<PartitionReply>()).before_next_request()
 }
 
@@ -201,7 +206,8 @@ impl Fetch {
                 Err(code) => return Reply::Now(FetchReply::refused(code)),
             };
         terms.mode = mode;
-        // The session's other partitions have passed this check before, under the same ACLs.
+        // Authorize only the partitions to read. The session's other partitions have already passed this
+        // check under the same ACLs.
         let allowed =
             (ctx.authorizer.is_some() && !terms.repairs).then(|| allowed(ctx, &wanted, &terms, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
@@ -234,13 +240,15 @@ impl Fetch {
                 Err(code) => FetchReply::refused(code),
             }
         });
-        // The budget for requests counts only the small request. So a connection may have only one such wait.
+        // The request memory budget counts only the small request and not its session, so allow only one such
+        // wait per connection.
         if exceeds_request { reply.holding(holds).before_next_request() } else { reply.holding(holds) }
     }
 }
 
 impl FetchContext {
-    /// Returns the longest wait of a request. One without any record also waits for downloads.
+    /// Returns how long the request may wait. The limit is extended for remote downloads if no records have
+    /// been found yet.
     fn patience(&self, found: &[Found], terms: &Terms) -> Duration {
         if !found.iter().any(is_loading) || found.iter().any(|one| bytes(one) > 0) {
             return terms.max_wait;
@@ -248,8 +256,8 @@ impl FetchContext {
         terms.max_wait.max(millis(self.replicas.config().remote.fetch_max_wait_ms))
     }
 
-    /// Waits for enough records, within the request's patience. Drops the records of the first read
-    /// meanwhile.
+    /// Waits until enough records are available or the time from `patience` has passed. Records that were
+    /// already read are dropped during the wait, and read again afterwards.
     async fn wait(
         &self,
         mut wanted: Vec<Wanted>,

@@ -1,7 +1,7 @@
 //! FetchSnapshot (59), versions 0–1 (KIP-630, KIP-853).
 //!
-//! Returns a metadata snapshot in pieces. Observers fetch a snapshot if they have no records, or if their
-//! position is before the start of the metadata log. Only the leader returns bytes. Version 1 adds the
+//! Returns a metadata snapshot in chunks. Observers fetch a snapshot if they have no records, or if their
+//! position is before the start of the metadata log. Only the leader returns data. Version 1 adds the
 //! leader's address and the observer's directory id.
 
 use std::{ops::RangeInclusive, sync::Arc};
@@ -23,7 +23,7 @@ use crate::{
     text::wire,
 };
 
-/// Maximum size of a piece in bytes. The observer requests the rest.
+/// Maximum size of a chunk in bytes. The observer fetches the remainder with further requests.
 const MAX_PIECE: usize = 8 << 20;
 
 pub(crate) struct FetchSnapshot {

@@ -1,11 +1,12 @@
 //! FindCoordinator (10), versions 0–6.
 //!
-//! The coordinator of a group is the leader of one partition of `__consumer_offsets`, which the group's id
-//! selects. For transactional ids, the topic is `__transaction_state`. The first request creates the topic
-//! and waits for it. Kafka returns COORDINATOR_NOT_AVAILABLE instead, and the client retries.
+//! The coordinator of a group is the leader of the `__consumer_offsets` partition that the group id hashes
+//! to. For transactional ids, the topic is `__transaction_state`. The first request creates the topic and
+//! waits for it, whereas Kafka returns COORDINATOR_NOT_AVAILABLE and lets the client retry.
 //!
-//! A response that names another broker waits until that broker has answered a probe. If the broker is lost,
-//! the response waits until the controller has elected new leaders (see `PeerHealth`).
+//! To avoid sending the client to a dead broker, a response that names another broker waits until that broker
+//! has answered a probe. If the broker is lost, the response waits until the controller has elected new
+//! leaders (see `PeerHealth`).
 //!
 //! Only brokers ask for share coordinators. Their topic is `__share_group_state`, and their keys are
 //! `group:topicId:partition`.
@@ -34,11 +35,11 @@ use crate::{
     text::{MALFORMED, message, wire},
 };
 
-/// The type of a group's key.
+/// Key type of a group id.
 const GROUP: i8 = 0;
-/// The type of a transactional id.
+/// Key type of a transactional id.
 const TRANSACTION: i8 = 1;
-/// The type of a share partition's key.
+/// Key type of a share partition.
 const SHARE: i8 = 2;
 
 pub(crate) struct FindCoordinator {
@@ -80,7 +81,7 @@ impl Handler for FindCoordinator {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if has_several_keys(ctx.api_version) && request.coordinator_keys.is_empty() {
-            // Without a key, nobody needs the topic of the coordinators.
+            // A request without keys must not trigger the creation of the internal topic.
             return Reply::Now(FindCoordinatorResponse::default());
         }
         let image = self.image.get();
@@ -161,7 +162,7 @@ fn has_share_groups(version: i16) -> bool {
     version >= 6
 }
 
-/// True if a success has the error message `NONE`.
+/// True if a successful response has the literal error message `NONE`.
 fn says_none(version: i16) -> bool {
     (1..=3).contains(&version)
 }

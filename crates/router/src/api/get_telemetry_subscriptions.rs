@@ -1,7 +1,7 @@
 //! GetTelemetrySubscriptions (71), version 0 (KIP-714).
 //!
-//! Tells a client which metrics to push. The client's first request has no id, and the response then has a
-//! new one.
+//! Tells a client which metrics to push. The client's first request has no client instance id, so the
+//! response assigns one.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -16,7 +16,7 @@ use crate::{
     text::wire,
 };
 
-/// Accepted compressions, the preferred one first.
+/// Accepted compression codecs, in order of preference.
 const COMPRESSIONS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
 
 pub(crate) struct GetTelemetrySubscriptions {
@@ -29,7 +29,8 @@ impl Handler for GetTelemetrySubscriptions {
     type Response = GetTelemetrySubscriptionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    /// Clients send this between their other requests, so it must not wait for long ones.
+    /// Clients interleave this request with their other requests, so it must not queue behind `Work::Long`
+    /// requests.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
         ottla_net::Work::Large
     }

@@ -40,8 +40,8 @@ impl Handler for Heartbeat {
 
 fn response(outcome: Outcome<ErrorCode>) -> HeartbeatResponse {
     let (Ok(error) | Err(error)) = outcome;
-    // As in Kafka, a loading coordinator confirms every member. With an error, clients would assume that they
-    // lost their membership.
+    // As in Kafka, a coordinator that is still loading accepts every heartbeat, because an error would make
+    // clients assume that they have lost their membership.
     let error = if error == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS { ErrorCode::NONE } else { error };
     HeartbeatResponse::default().with_error_code(error.0)
 }

@@ -1,11 +1,11 @@
 //! IncrementalAlterConfigs (44), versions 0–1 (KIP-339, KIP-226, KIP-412).
 //!
-//! Version 1 is flexible. As in Kafka, a broker checks changes of broker resources before it forwards them.
-//! Such a change must name this broker or the cluster-wide default, and have valid values. A controller
-//! refuses invalid values, too, if a client sends the request directly to it. Kafka's controllers store such
-//! values, and brokers ignore them.
+//! Version 1 is flexible. As in Kafka, a broker validates changes to broker resources before it forwards
+//! them: they must name this broker or the cluster-wide default, and have valid values. A controller also
+//! refuses invalid values if a client sends the request directly to it, whereas Kafka's controllers store
+//! such values and the brokers then ignore them.
 //!
-//! The node that gets the request changes the levels of its own loggers. They are not stored.
+//! Log levels are changed on the node that receives the request, and are not persisted.
 
 use std::ops::RangeInclusive;
 
@@ -40,7 +40,7 @@ type Decide = ControllerConfigs<IncrementalAlterConfigsRequest>;
 pub(crate) struct IncrementalAlterConfigs<H> {
     controller: H,
     node_id: NodeId,
-    /// `None` on controllers, which change the settings of every broker. A broker refuses changes for other
+    /// `None` on controllers, which may change the settings of any broker. A broker refuses changes for other
     /// brokers.
     own: Option<OwnConfig>,
     loggers: Loggers,
@@ -57,7 +57,7 @@ impl<H> IncrementalAlterConfigs<H> {
         Self { controller, node_id, own: Some(own), loggers }
     }
 
-    /// Checks the changes of a resource. Changes the levels of loggers at once.
+    /// Validates the changes to a resource. Changes to log levels are also applied here.
     fn check(
         &self,
         ctx: &RequestContext,
@@ -69,7 +69,7 @@ impl<H> IncrementalAlterConfigs<H> {
         if self.own.is_some() {
             check_broker_change(ctx, resource.resource_type)?;
         }
-        // As in Kafka, changes of loggers need another permission on controllers than on brokers.
+        // As in Kafka, changing log levels requires a different permission on controllers than on brokers.
         let may_change_loggers =
             || self.own.is_some() || ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         match (ResourceType(resource.resource_type), name.parse::<NodeId>()) {

@@ -78,7 +78,8 @@ impl Handler for InitProducerId {
         };
         let version = ctx.api_version;
         let outcome = if self.ids.is_empty() {
-            // The coordinator may need a producer id. Without one, it tells the client to retry.
+            // The coordinator may need a new producer id, and would tell the client to retry if none were
+            // available, so fetch a block first.
             let ctx = ctx.clone();
             Reply::later(async move {
                 let _ = blocks.refill().await;

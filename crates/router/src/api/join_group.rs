@@ -44,7 +44,7 @@ impl Handler for JoinGroup {
         let version = ctx.api_version;
         let member_id = shared(&request.member_id);
         let answer = ask_for(ctx, &self.coordinators, &request.group_id, join(ctx, &request));
-        // The coordinator has copies, so the request's frame can be freed.
+        // The coordinator has its own copy of the data, so the request's frame can be freed.
         answer.map(move |outcome| response(version, &member_id, outcome)).holding(0)
     }
 }

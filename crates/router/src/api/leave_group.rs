@@ -1,7 +1,8 @@
 //! LeaveGroup (13), versions 0–5.
 //!
-//! Versions: 3 removes several members at once, static ones by their instance id (KIP-345); older versions
-//! remove one member, whose error is that of the response; 5 adds a reason, which is ignored.
+//! Versions: 3 removes several members at once, and identifies static ones by their instance id (KIP-345);
+//! older versions remove one member, and return its error as the top-level error; 5 adds a reason, which is
+//! ignored.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

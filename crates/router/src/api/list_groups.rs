@@ -1,7 +1,7 @@
 //! ListGroups (16), versions 0–5.
 //!
-//! Lists the groups that this broker coordinates. While some partitions are loading, the response has an
-//! error and the other groups.
+//! Lists the groups that this broker coordinates. While some coordinator shards are loading, the response has
+//! an error, but still lists the groups of the other shards.
 //!
 //! Versions: 4 adds states, also as a filter (KIP-518); 5 adds types (KIP-848).
 
@@ -30,7 +30,8 @@ impl Handler for ListGroups {
     const VERSIONS: RangeInclusive<i16> = 0..=5;
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        // Leaders look for share groups without workers.
+        // Brokers may list all share groups, because partition leaders have to find those that have no
+        // consumers.
         let is_survey =
             matches!(&request.types_filter[..], [only] if only.as_str() == "share") && ctx.is_broker();
         if is_survey || ctx.would_allow(Operation::Describe, Resource::CLUSTER) {

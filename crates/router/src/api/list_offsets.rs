@@ -1,23 +1,23 @@
 //! ListOffsets (2), versions 1–11: offsets by timestamp.
 //!
-//! For a timestamp, the response has the first record that is not older, also inside compressed batches.
-//! Offset and timestamp are -1 if there is none. Negative timestamps have a meaning of their own:
+//! For a timestamp, the response has the first record at or after that time, even if the record is inside a
+//! compressed batch. Offset and timestamp are -1 if there is no such record. Negative timestamps have special
+//! meanings:
 //! - -1: the end of the log, that is the high watermark, or the last stable offset for read_committed;
-//! - -2: the start of the log;
+//! - -2: the log start offset;
 //! - -3: the record with the largest timestamp (KIP-734);
-//! - -4: the start of the local log (KIP-405), which is the same as -2 without remote storage;
+//! - -4: the local log start offset (KIP-405), which is the same as -2 without remote storage;
 //! - -5: the last offset in remote storage (KIP-1005);
 //! - -6: the first offset that is not yet in remote storage (KIP-1023). Without remote storage, -5 and -6
 //!   find nothing.
 //!
-//! A negative timestamp that the version lacks gets UNSUPPORTED_VERSION. A partition that is named twice gets
-//! INVALID_REQUEST. With the replica id -2, a follower answers from its own log.
+//! A negative timestamp that the request's version does not support gets UNSUPPORTED_VERSION. A partition
+//! that is named twice gets INVALID_REQUEST. With the replica id -2, a follower answers from its own log.
 //!
 //! Versions: 2 adds the isolation level; 4 leader epochs (KIP-320); 5 OFFSET_NOT_AVAILABLE; 6 is flexible; 7,
-//! 8, 9 and 11 add
-//! -3 to -6; 10 adds a timeout for remote storage (KIP-1075), or
-//! `remote.list.offsets.request.timeout.ms`. Partitions that still wait for the bucket or for memory then get
-//! REQUEST_TIMED_OUT.
+//! 8, 9 and 11 add the timestamps `-3` to `-6`; 10 adds a timeout for remote storage (KIP-1075), which
+//! defaults to `remote.list.offsets.request.timeout.ms`. Partitions that are still waiting for remote storage
+//! or for memory when it expires get REQUEST_TIMED_OUT.
 
 mod memory;
 mod searches;
@@ -49,7 +49,7 @@ use crate::{
 /// Serves ListOffsets.
 pub(crate) struct ListOffsets {
     replicas: Arc<ReplicaManager>,
-    /// Shows which partitions other brokers have.
+    /// Used to tell unknown partitions from those that are hosted by other brokers.
     image: Arc<ImageCell>,
     memory: Arc<SearchMemory>,
 }
@@ -59,7 +59,8 @@ impl Handler for ListOffsets {
     type Response = ListOffsetsResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
 
-    /// A search by time is long, because it may read much from the disk. A large request may have one.
+    /// A search by timestamp is `Work::Long`, because it may read a lot from disk. A request that is too
+    /// large to decode here is assumed to contain one.
     fn work(&self, request: RawRequest<'_>) -> Work {
         let Some((request, version)) = request.decode_if_small::<ListOffsetsRequest>() else {
             return Work::Long;
@@ -74,7 +75,8 @@ impl Handler for ListOffsets {
     }
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
-        // Brokers ask for the lag of share groups. Unlike Kafka's, they need no permission for the topics.
+        // Brokers use this API to compute the lag of share groups. Unlike in Kafka, they need no permission
+        // on the topics.
         if ctx.is_broker() {
             return Authorization::Pass;
         }
@@ -104,7 +106,7 @@ impl Handler for ListOffsets {
     }
 }
 
-/// Longest wait for remote storage or memory in ms, whatever the timeout.
+/// Upper limit in milliseconds on the wait for remote storage or memory, regardless of the timeout.
 const MAX_WAIT_MS: u64 = i32::MAX as u64;
 
 impl ListOffsets {
@@ -115,7 +117,7 @@ impl ListOffsets {
         Self { replicas: services.replicas.clone(), image: services.image.clone(), memory }
     }
 
-    /// Answers all partitions but those that need a search by time.
+    /// Answers the partitions that need no search by timestamp, and returns the searches for the others.
     fn answer(&self, request: ListOffsetsRequest, version: i16) -> (ListOffsetsResponse, Vec<Search>) {
         let isolation = match (request.replica_id.0, request.isolation_level) {
             (-1, 1) => Isolation::Committed,

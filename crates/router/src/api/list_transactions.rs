@@ -54,7 +54,8 @@ impl Handler for ListTransactions {
         let unknown = request.state_filters.into_iter().filter(|name| !is_state_name(name)).collect();
         let ctx = ctx.clone();
         let select = move |mut listed: Vec<ListedTransaction>| {
-            // A pattern meets only the ids that the client may see, and no coordinator waits for it.
+            // Apply the pattern only to the ids that the client may see, and do so here, so that matching
+            // does not block a coordinator.
             listed.retain(|one| {
                 ctx.would_allow(Operation::Describe, Resource::transactional_id(&one.transactional_id))
             });

@@ -1,4 +1,4 @@
-//! Tests the responses of Metadata and FindCoordinator that wait for a newer image.
+//! Tests Metadata and FindCoordinator responses that wait for a newer image, as after the loss of a broker.
 
 use std::{sync::Arc, time::Duration};
 
@@ -141,7 +141,7 @@ async fn metadata_waits_for_a_new_leader_after_a_loss() {
     broker.image.publish(image(1, true));
     let response = timeout(MOMENT, asked).await.expect("it is decided").expect("no panic");
     assert_eq!((leader(&response), brokers(&response)), (1, vec![1, 2]));
-    // The lost broker is listed for some more seconds.
+    // The lost broker stays listed for a few more seconds.
     broker.health.gone((2, 20));
     broker.health.found((2, 20));
     let response = answer(broker.ask(topic("foo"))).await;
@@ -232,7 +232,7 @@ async fn find_coordinator_waits_for_a_new_coordinator() {
     assert_eq!(response.coordinators[0].node_id.0, 1);
 }
 
-/// A client that gets no broker forgets every address.
+/// A client that gets an empty list of brokers forgets all their addresses.
 #[tokio::test(start_paused = true)]
 async fn metadata_lists_brokers_when_all_are_fenced() {
     let broker = broker();

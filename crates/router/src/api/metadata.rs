@@ -2,18 +2,19 @@
 //!
 //! Lists brokers with their addresses on the listener that got the request, and topics with their leaders.
 //!
-//! A topic that does not exist is created when the request and `auto.create.topics.enable` allow it. The
-//! response waits until the topic can be used. Kafka answers UNKNOWN_TOPIC_OR_PARTITION at once and creates
-//! the topic after that. Ottla does the same if the topic was deleted within the last minute, because the
-//! client may be checking whether the topic is gone (ADR 0007).
+//! A topic that does not exist is created if both the request and `auto.create.topics.enable` allow it, and
+//! the response waits until the topic can be used. Kafka instead returns UNKNOWN_TOPIC_OR_PARTITION
+//! immediately and creates the topic afterwards. Ottla does the same if the topic was deleted within the last
+//! minute, because the client may be checking whether the topic is gone (ADR 0007).
 //!
-//! A response that names another broker as a leader waits until that broker has answered a probe. If the
-//! broker is lost, the response waits until the controller has elected new leaders. Responses list a lost
-//! broker for some seconds. See `PeerHealth` and ADR 0011.
+//! To avoid sending the client to a dead broker, a response that names another broker as a leader waits until
+//! that broker has answered a probe. If the broker is lost, the response waits until the controller has
+//! elected new leaders. A lost broker stays in the list of brokers for a few seconds. See `PeerHealth` and
+//! ADR 0011.
 //!
-//! Versions: 0 takes an empty list for all topics, later ones null; 4 adds `allow_auto_topic_creation`; 7
-//! leader epochs (KIP-320); 8 authorized operations (KIP-430), those of the cluster up to 10; 10 topic ids
-//! (KIP-516); 12 lookup by id; 13 an error for the whole response.
+//! Versions: 0 uses an empty list to request all topics, and later ones use null; 4 adds
+//! `allow_auto_topic_creation`; 7 leader epochs (KIP-320); 8 authorized operations (KIP-430), including those
+//! on the cluster up to version 10; 10 topic ids (KIP-516); 12 lookup by id; 13 a top-level error.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -45,12 +46,12 @@ use crate::{
     topics::topic_ref::{TopicRef, take_refused},
 };
 
-/// Longest wait for topics that the request creates. Longer than a normal creation, shorter than the request
-/// timeout of clients.
+/// Maximum wait for the topics that a request auto-creates. It is longer than a creation normally takes, but
+/// shorter than the request timeout of clients.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
-/// Maximum number of partitions in a response that a worker builds itself.
+/// Maximum number of partitions in a response that is built directly on a Tokio worker thread.
 const FEW_PARTITIONS: usize = 2048;
-/// Directory id of a lost log dir: the largest of the three reserved ids.
+/// Directory id that stands for a lost log directory. It is the largest of the three reserved ids.
 const LOST_DIR: u128 = 2;
 
 /// True if this broker has opened replicas of a topic.
@@ -118,7 +119,7 @@ impl Handler for Metadata {
             if !new.is_empty() {
                 refused.extend(controllers.auto_create(new, &ctx, CREATION_WAIT).await);
             }
-            // After the wait, the client gets an error that it retries.
+            // If this wait times out, the client gets a retriable error.
             let is_listed = |image: &Image| !request.names_unlisted(image, &*is_hosted);
             let _ = tokio::time::timeout(CREATION_WAIT, cell.watch().until(is_listed)).await;
             cluster.health.verified(|image, broker| request.names_leader(image, broker)).await;
@@ -222,7 +223,7 @@ impl Wanted {
         }
     }
 
-    /// Removes the topics that the client may not see. Their error does not tell whether they exist.
+    /// Removes the topics that the client may not describe. Their error does not reveal whether they exist.
     fn hide_topics(&mut self, ctx: &RequestContext, image: &Image) {
         if ctx.authorizer.is_none() {
             return;
@@ -246,7 +247,8 @@ impl Wanted {
     fn missing(&self, image: &Image) -> Vec<Arc<str>> {
         let names = self.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
         let names = names.filter_map(|topic| topic.name.as_ref()).map(|name| name.as_str());
-        // Tiered storage creates its topic itself, with more replicas than the broker's default may have.
+        // Tiered storage creates its own topic, because the broker's default replication factor may be too
+        // low for it.
         let names = names.filter(|name| *name != REMOTE_METADATA_TOPIC);
         let missing = names.filter(|name| check_name(name).is_ok() && image.topic(name).is_none());
         let mut missing: Vec<Arc<str>> = missing.map(Arc::from).collect();
@@ -255,8 +257,9 @@ impl Wanted {
         missing
     }
 
-    /// True if the request names a topic that the image lacks, but whose replicas are open. They open a
-    /// moment before their image is published, and may have acknowledged a write of this client.
+    /// True if the request names a topic that is not in the image yet, but whose replicas are already open.
+    /// Replicas are opened just before their image is published, so they may already have acknowledged a
+    /// write from this client.
     fn names_unlisted(&self, image: &Image, is_hosted: &IsHosted) -> bool {
         self.topics.iter().flatten().any(|asked| find(image, asked).is_none() && is_hosted(topic_ref(asked)))
     }
@@ -391,7 +394,7 @@ fn is_reachable(broker: &BrokerRegistration, ctx: &RequestContext) -> bool {
 }
 
 /// Returns the offline replicas. A replica is offline if its broker is unregistered, fenced or not on this
-/// listener, or if its log dir has failed.
+/// listener, or if its log directory has failed.
 pub(crate) fn offline(image: &Image, ctx: &RequestContext, partition: &Partition) -> Vec<NodeId> {
     let is_online = |id: &NodeId| {
         let broker = image.broker(*id).filter(|broker| is_reachable(broker, ctx));
@@ -401,7 +404,7 @@ pub(crate) fn offline(image: &Image, ctx: &RequestContext, partition: &Partition
     partition.replicas.iter().copied().filter(|id| !is_online(id)).collect()
 }
 
-/// True if a broker's log dir is online, as far as the broker has reported it (KIP-858).
+/// True if a broker's log directory is online, according to what the broker has reported (KIP-858).
 fn has_dir(broker: &BrokerRegistration, dir: Uuid) -> bool {
     let reserved = dir.as_u128() <= LOST_DIR;
     if reserved {
@@ -411,7 +414,8 @@ fn has_dir(broker: &BrokerRegistration, dir: Uuid) -> bool {
     }
 }
 
-/// Returns any live broker. Clients use it as the controller, because every broker forwards their requests.
+/// Returns any live broker, to be reported as the controller. This works because every broker forwards
+/// requests to the active controller.
 pub(crate) fn any_broker(image: &Image, ctx: &RequestContext) -> NodeId {
     let alive: Vec<NodeId> = image.alive_brokers().map(|broker| broker.id).collect();
     match alive.len() {

@@ -1,7 +1,7 @@
 //! OffsetCommit (8), versions 2–10.
 //!
-//! Unknown topics and partitions get their error here. The others go to the group's coordinator. As in Kafka,
-//! the topic id is stored with the offset even if the request names the topic.
+//! Unknown topics and partitions are refused here, and the others are passed to the group coordinator. As in
+//! Kafka, the topic id is stored with the offset even if the request identifies the topic by name.
 //!
 //! Versions: 2 to 4 have a retention time, which Ottla applies; 6 adds leader epochs (KIP-320); 7 static
 //! members (KIP-345); 9 member epochs (KIP-848), and an error for a group that does not exist; 10 topic ids
@@ -109,8 +109,8 @@ fn has_topic_ids(version: i16) -> bool {
     version >= 10
 }
 
-/// Returns the offsets for the coordinator, and the response. Partitions that the coordinator decides have
-/// the code [`OPEN`].
+/// Returns the offsets to pass to the coordinator, and the preliminary response. Partitions whose result
+/// depends on the coordinator have the placeholder code [`OPEN`].
 pub(super) fn sort_out(
     image: &Image,
     by_id: bool,
@@ -179,7 +179,8 @@ pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<Offs
     }
 }
 
-/// Joins the entries of each topic. Kafka does so only if it refuses a part without asking the coordinator.
+/// Merges the entries of each topic. Kafka does so only if it has refused part of the request without
+/// involving the coordinator.
 pub(super) fn merge_topics(response: &mut OffsetCommitResponse) {
     response.topics = merge_repeats(
         std::mem::take(&mut response.topics),

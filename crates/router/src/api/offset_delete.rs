@@ -1,7 +1,7 @@
 //! OffsetDelete (47), version 0.
 //!
-//! Deletes committed offsets of topics that no member reads (KIP-496). This handler answers for partitions
-//! that do not exist. The group's coordinator answers for all others.
+//! Deletes a group's committed offsets for topics that none of its members consumes (KIP-496). Partitions
+//! that do not exist are refused here, and all others are passed to the group coordinator.
 
 use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
@@ -37,7 +37,7 @@ impl Handler for OffsetDelete {
         let topics = &mut request.topics;
         let denied = ctx.take_denied(Operation::Read, topics, |topic| Resource::topic(&topic.name));
         Authorization::without(denied, |response: &mut OffsetDeleteResponse, denied| {
-            // An error of the group is the whole response.
+            // A response with a group-level error lists no topics.
             if response.error_code != ErrorCode::NONE.0 {
                 return;
             }

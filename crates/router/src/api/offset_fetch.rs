@@ -1,13 +1,13 @@
 //! OffsetFetch (9), versions 1–10.
 //!
-//! A partition without a committed offset has offset -1 and no error, also if the group does not exist.
+//! A partition without a committed offset has offset -1 and no error, even if the group does not exist.
 //!
-//! Versions: 2 accepts null for all topics, and adds an error for the whole response; 5 adds leader epochs
-//! (KIP-320); 7 `require_stable` (KIP-447); 8 several groups (KIP-709); 9 member id and epoch, which only
-//! groups of the consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is on every
-//! partition, because an empty response would mean that nothing is committed.
+//! Versions: 2 accepts null for all topics, and adds a top-level error; 5 adds leader epochs (KIP-320); 7
+//! `require_stable` (KIP-447); 8 several groups (KIP-709); 9 member id and epoch, which only groups of the
+//! consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is set on every partition, because
+//! an empty response would mean that nothing is committed.
 //!
-//! Unlike Kafka, a response that the client must repeat also lists the partitions, see [`to_repeat`].
+//! Unlike in Kafka, a response that tells the client to retry also lists the partitions; see [`to_repeat`].
 
 mod restored;
 
@@ -39,9 +39,9 @@ use crate::{
     topics::{log_ends::LogEnds, topic_ref::TopicRef},
 };
 
-/// librdkafka's offset for "ask the coordinator". If its assignment has changed while the request waited, it
-/// starts each unstable partition at the offset in the response. With -1, it would apply `auto.offset.reset`,
-/// and skip or repeat records.
+/// librdkafka's special offset that means "fetch the committed offset from the coordinator". If the
+/// assignment changes while the request is in flight, librdkafka starts each unstable partition at the offset
+/// in the response. With -1, it would apply `auto.offset.reset`, and so skip or repeat records.
 const STORED_OFFSET: i64 = -1000;
 
 pub(crate) struct OffsetFetch {
@@ -51,7 +51,7 @@ pub(crate) struct OffsetFetch {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Checks a request for one group, before version 8.
+/// Authorizes a request for a single group (before version 8).
 fn authorize_single(
     image: &Image,
     ctx: &RequestContext,
@@ -79,7 +79,7 @@ fn authorize_single(
     })
 }
 
-/// Checks a request for several groups.
+/// Authorizes a request for several groups.
 fn authorize_groups(
     image: &Image,
     ctx: &RequestContext,
@@ -88,7 +88,8 @@ fn authorize_groups(
     let version = ctx.api_version;
     let refused =
         ctx.take_denied(Operation::Describe, &mut request.groups, |group| Resource::group(&group.group_id));
-    // The topics of each group that the client may not see. `None` if the group's topics are not known yet.
+    // The topics of each group that the client may not see. They are `None` if the request is for all topics
+    // of the group, in which case the response is filtered instead.
     let mut denied = Vec::new();
     for group in &mut request.groups {
         let is_denied = |topic: &mut OffsetFetchRequestTopics| {
@@ -127,7 +128,7 @@ impl Handler for OffsetFetch {
     type Response = OffsetFetchResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=10;
 
-    /// A request for all offsets of a group is long, because the group may have any number of them.
+    /// A request for all offsets of a group is `Work::Long`, because the group may have any number of them.
     fn work(&self, request: RawRequest<'_>) -> Work {
         let names_topics = |(request, _): (OffsetFetchRequest, i16)| {
             request.topics.is_some() && request.groups.iter().all(|group| group.topics.is_some())
@@ -154,7 +155,8 @@ impl Handler for OffsetFetch {
         };
         let requests = wanted.iter().map(|wanted| wanted.request(stable)).map(|it| (it.group_id.clone(), it));
         let mut reply = ask_all(&self.coordinators, requests);
-        // Consumers name their partitions. Tools that list all offsets must not depend on the leaders.
+        // Adjust restored offsets only for consumers, which name their partitions. Tools that list all
+        // offsets must keep working when partition leaders are unavailable.
         if let Some(restored) = Restored::of(&image, self.clock.earliest())
             && wanted.iter().any(|group| group.topics.is_some())
         {
@@ -191,7 +193,7 @@ fn has_whole_error(version: i16) -> bool {
 /// The request for one group.
 struct Wanted {
     group_id: GroupId,
-    /// The member that asks (KIP-848). `None` from tools and before version 9.
+    /// The requesting member (KIP-848). `None` for admin tools and before version 9.
     member_id: Option<Arc<str>>,
     /// The epoch of that member; -1 for none.
     member_epoch: i32,
@@ -212,8 +214,8 @@ impl Wanted {
         Self { group_id: request.group_id.clone(), member_id: None, member_epoch: -1, topics }
     }
 
-    /// Merges duplicate groups, so that a small request cannot cause a huge response. The first one names
-    /// the member.
+    /// Merges duplicate groups, so that a small request cannot cause a huge response. The member id and epoch
+    /// are taken from the first entry.
     fn groups(image: &Image, version: i16, groups: &[OffsetFetchRequestGroup]) -> Vec<Self> {
         let merge = |first: &mut Self, repeat: Self| match (&mut first.topics, repeat.topics) {
             (Some(topics), Some(more)) => topics.extend(more),
@@ -268,11 +270,12 @@ impl Wanted {
         let is_late = answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE;
         let must_repeat = is_late || answer.error == ErrorCode::NOT_COORDINATOR;
         if is_late {
-            // Java before 3.9 and librdkafka give up after the other error, but all clients retry this one.
+            // Java clients before 3.9 and librdkafka give up after COORDINATOR_NOT_AVAILABLE, but all clients
+            // retry this error.
             answer.error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
         }
         let topics = match &self.topics {
-            // Version 1 has no error for the whole response, so every partition gets the error.
+            // Version 1 has no top-level error, so every partition gets the error.
             Some(wanted) if answer.error != ErrorCode::NONE && !has_whole_error(version) => {
                 wanted.iter().map(|(topic, _)| failed(topic, answer.error)).collect()
             }
@@ -316,12 +319,13 @@ fn failed(topic: &FetchTopic, error: ErrorCode) -> FetchedTopic {
     FetchedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
-/// Returns partitions that make librdkafka repeat its request.
+/// Returns partition results that make librdkafka retry its request.
 ///
-/// After NOT_COORDINATOR, or if its assignment has changed meanwhile, librdkafka repeats the request only if
-/// a partition has UNSTABLE_OFFSET_COMMIT. Otherwise the consumer never starts to read. Kafka answers at
-/// once, but here the request waits for the followers, so both are more likely. Java and franz-go stop at the
-/// error of the group. Sarama fails with and without the partitions.
+/// After NOT_COORDINATOR, or if its assignment has changed in the meantime, librdkafka retries only if a
+/// partition has UNSTABLE_OFFSET_COMMIT. Otherwise the consumer never starts to read. Both cases are more
+/// likely here than in Kafka, which responds immediately, because Ottla's coordinator waits for its
+/// followers. The Java client and franz-go look only at the group-level error, and Sarama fails whether or
+/// not the partitions are listed.
 fn to_repeat(topic: &FetchTopic) -> FetchedTopic {
     let mut topic = failed(topic, ErrorCode::UNSTABLE_OFFSET_COMMIT);
     for partition in &mut topic.partitions {

@@ -1,8 +1,8 @@
 //! OffsetForLeaderEpoch (23), versions 2–4 (KIP-101, KIP-279, KIP-320).
 //!
-//! Returns the end offset of a leader epoch in the leader's log. After a change of leader, consumers use it
-//! to detect that the log was truncated. Followers get this offset from Fetch. The response has the largest
-//! epoch up to the requested one, or -1 if there is none.
+//! Returns the end offset of a leader epoch in the leader's log. After a leader change, consumers use it to
+//! detect log truncation, whereas followers get this offset from Fetch. The response has the largest epoch
+//! that is not above the requested one, or -1 if there is none.
 //!
 //! Versions: 3 adds the replica id, which changes nothing; 4 is flexible.
 

@@ -1,7 +1,8 @@
-//! OttlaActAs: the console of a node continues its connection as a user (ADR 0034). This is a private API.
+//! OttlaActAs: lets a node's console switch its connection to the identity of a console user (ADR 0034). This
+//! is a private API.
 //!
-//! ACLs, quotas and the audit log then treat the connection like a client of this user. Only nodes may send
-//! the request, and the audit log names the sender, too (ADR 0065).
+//! From then on, ACLs, quotas and the audit log treat the connection as a client of that user. Only nodes may
+//! send the request, and the audit log also records the sending node (ADR 0065).
 
 use std::{net::SocketAddr, ops::RangeInclusive, sync::Arc};
 
@@ -43,7 +44,7 @@ impl Handler for OttlaActAs {
     const HAS_QUOTAS: bool = false;
 
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
-        // A sender with Alter could give itself any ACL, so it gains nothing by this request.
+        // A sender with Alter could grant itself any ACL, so this request gives it no additional privileges.
         if ctx.allows(Operation::Alter, Resource::CLUSTER) && ctx.is_broker() {
             return Authorization::Pass;
         }

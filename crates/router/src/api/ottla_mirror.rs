@@ -1,7 +1,7 @@
-//! OttlaMirror: the state of this broker's mirrors, and the steps of a switch (ADR 0079). This is a private
-//! API.
+//! OttlaMirror: reports the state of this broker's mirrors, and runs the steps of a cutover (ADR 0079). This
+//! is a private API.
 //!
-//! The state needs Describe on the cluster. All steps need Alter.
+//! Reading the state requires Describe on the cluster, and all cutover steps require Alter.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -14,10 +14,10 @@ use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, Reply, RequestContext};
 
-/// Maximum bytes of a request about mirrors. A larger one is refused before it is parsed.
+/// Maximum size in bytes of the JSON in a mirror request. A larger one is refused before it is parsed.
 pub(super) const MAX_JSON: usize = 2 << 20;
 
-/// Answers a query with this broker's report about each mirror, or with the text of an error.
+/// Executes a query, and returns this broker's status of each mirror or an error message.
 pub type MirrorQueries = Arc<dyn Fn(Query) -> BoxFuture<'static, Result<Vec<Status>, String>> + Send + Sync>;
 
 pub(crate) struct OttlaMirror(pub(crate) MirrorQueries);
@@ -57,15 +57,15 @@ impl Handler for OttlaMirror {
     }
 }
 
-/// Removes the topics and groups that the client may not describe. A client with Alter could give itself the
-/// ACLs to see them.
+/// Removes the topics and groups that the client may not describe. Nothing is hidden from a client with Alter
+/// on the cluster, because it could grant itself the ACLs to see them.
 fn hide(ctx: &RequestContext, status: &mut Status) {
     if !ctx.would_allow(Operation::Alter, Resource::CLUSTER) {
         status.retain_topics(&|name| ctx.would_allow(Operation::Describe, Resource::topic(name)));
         status.groups.retain(|it| ctx.would_allow(Operation::Describe, Resource::group(&it.group)));
-        // A note can name any group.
+        // Notes can mention any group, so drop them and report only that there is an error.
         if std::mem::take(&mut status.notes).iter().any(|note| note.is_error) {
-            let text = "something is not copied. A user with Alter on the cluster can see the cause";
+            let text = "some data is not mirrored. A user with Alter on the cluster can see the cause";
             status.notes.insert(Note::error(text.to_owned()));
         }
     }

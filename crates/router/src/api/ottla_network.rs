@@ -1,4 +1,4 @@
-//! OttlaNetwork: the clock of this node, and the peers that it cannot reach (ADR 0049). This is a private
+//! OttlaNetwork: reports this node's clock, and the peers that it cannot reach (ADR 0049). This is a private
 //! API.
 //!
 //! Other nodes need ClusterAction on the cluster, and operators need Describe.
@@ -21,7 +21,8 @@ impl Handler for OttlaNetwork {
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         let operation = if request.node_id >= 0 { Operation::ClusterAction } else { Operation::Describe };
-        // Nodes and pages ask on their own, and do without the answer. So a denial is not logged.
+        // Nodes and console pages send this request automatically and work without the response, so a denial
+        // is not logged.
         if ctx.would_allow(operation, Resource::CLUSTER) {
             return Authorization::Pass;
         }

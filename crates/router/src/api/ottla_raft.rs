@@ -1,4 +1,5 @@
-//! OttlaRaft: raft messages from other controllers. This is a private API of Ottla; Kafka does not send it.
+//! OttlaRaft: delivers Raft messages from other controllers. This is a private API, which Kafka does not
+//! send.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

@@ -1,7 +1,8 @@
-//! OttlaReport: facts for the diagnosis and the console that Kafka's requests do not show (ADR 0034 and
-//! 0067). This is a private API.
+//! OttlaReport: returns information for the diagnosis and the console that Kafka's APIs do not expose (ADR
+//! 0034 and 0067). This is a private API.
 //!
-//! Each part needs the permission of the Kafka request that tells the most similar facts.
+//! Each part of the report requires the same permission as the Kafka request that reveals the most similar
+//! information.
 
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
@@ -22,10 +23,10 @@ use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, IntoFrame, Reply, RequestContext, Throttled};
 
-/// Number of probes from which a report counts as large.
+/// A report with at least this many probes counts as large.
 const MANY_PROBES: usize = 500;
 
-/// Collects the wanted parts of this node's report.
+/// Collects the requested parts of this node's report.
 pub type Reporter = Arc<dyn Fn(OttlaReportRequest, Vec<Probe>) -> BoxFuture<'static, Report> + Send + Sync>;
 
 pub(crate) struct OttlaReport {
@@ -40,7 +41,7 @@ impl OttlaReport {
     }
 }
 
-/// The response. A report is encoded where it was made, so that no other thread allocates a copy.
+/// The response. A report is encoded on the thread that built it, so that no other thread allocates a copy.
 pub(crate) enum ReportReply {
     Refused(ErrorCode),
     Encoded(Bytes),
@@ -81,7 +82,8 @@ impl Handler for OttlaReport {
     }
 
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
-        // A report is costly. Only consoles, brokers and the users of `ottla cluster status` need one.
+        // A report is expensive, so it is restricted to the console, brokers, and clients with Describe on
+        // the cluster, such as `ottla cluster status`.
         let is_of_node = ctx.client.user.get().is_some() || ctx.is_broker();
         if !is_of_node && !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
             return Reply::Now(ReportReply::Refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
@@ -121,8 +123,8 @@ impl Handler for OttlaReport {
     }
 }
 
-/// Reads the probes. Those of hidden topics lose their names.
-/// ListOffsets tells timestamps with Describe, too.
+/// Parses the probes, and clears the topic name of those that the client may not describe. Describe is
+/// enough, because it also reveals timestamps through ListOffsets.
 fn probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
     let mut probes: Vec<Probe> = match json.len() {
         0 => Vec::new(),
@@ -139,7 +141,7 @@ fn probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
     Some(probes)
 }
 
-/// Removes the producer ids that DescribeProducers would refuse.
+/// Removes the producer ids that DescribeProducers would not reveal to this client.
 fn hide_producers(ctx: &RequestContext, probes: &[Probe], report: &mut Report) {
     for ((topic, ..), log) in probes.iter().zip(&mut report.logs) {
         if let Some(Next::Record { producer, .. }) = log.as_mut().map(|log| &mut log.next) {
@@ -151,7 +153,8 @@ fn hide_producers(ctx: &RequestContext, probes: &[Probe], report: &mut Report) {
 /// Returns the parts that the client may not see at all.
 fn denied_parts(ctx: &RequestContext) -> i32 {
     let unless = |operation, parts| if ctx.would_allow(operation, Resource::CLUSTER) { 0 } else { parts };
-    // Decisions name any topic, config and user. A client with Alter could give itself the ACLs to see them.
+    // The controller's decisions can mention any topic, config and user. They require Alter, with which a
+    // client could grant itself the ACLs to see all of these.
     unless(Operation::Describe, part::SAMPLES | part::TOPICS | part::DISKS)
         | unless(Operation::Alter, part::DECISIONS)
 }
@@ -160,11 +163,13 @@ fn denied_parts(ctx: &RequestContext) -> i32 {
 fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     let sees_topic = |name: &str| ctx.would_allow(Operation::Describe, Resource::topic(name));
     let sees_group = |id: &str| ctx.would_allow(Operation::Describe, Resource::group(id));
-    // The history is the sum of all topics of the named group.
+    // The lag history is a sum over all topics of the named group, so the client must be allowed to see all
+    // of them.
     let sees_groups =
         report.groups.iter().all(|it| sees_group(&it.id) && it.topics.iter().all(|it| sees_topic(&it.0)));
     let sees_queues = report.queues.iter().all(|it| sees_group(&it.group) && sees_topic(&it.topic));
-    // A former coordinator no longer knows the group's topics. The cluster's charts show such sums, too.
+    // If the group has moved to another coordinator, this broker no longer knows its topics. Describe on the
+    // group and the cluster is enough then, because the cluster's charts show such sums too.
     let has_moved = report.groups.is_empty() && report.queues.is_empty();
     let sees_past = name.is_some_and(sees_group) && ctx.would_allow(Operation::Describe, Resource::CLUSTER);
     if !sees_groups || !sees_queues || (has_moved && !sees_past) {
@@ -176,14 +181,14 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     report.waits.retain(|wait| sees_topic(&wait.topic));
     report.other_letter_topics.retain(|topic| sees_topic(topic));
     report.undecided.retain(|(topic, _)| sees_topic(topic));
-    // The growth is that of all topics of a group.
+    // `grows` is computed over all topics of a group, so clear it if any of them is hidden.
     let hidden = report.queues.extract_if(.., |queue| !sees_group(&queue.group) || !sees_topic(&queue.topic));
     let partial: HashSet<_> = hidden.map(|queue| queue.group).collect();
     report.queues.iter_mut().for_each(|queue| queue.grows &= !partial.contains(&queue.group));
     for queue in &mut report.queues {
         if queue.dead_letter_topic.take_if(|topic| !sees_topic(topic)).is_some() {
             queue.hides_dead_letters = true;
-            let hidden = "The topic for dead letters refuses them. The broker's log has the reason";
+            let hidden = "Writing to the dead letter topic fails. See the broker's log for the reason";
             queue.dead_letter_error = queue.dead_letter_error.as_ref().map(|_| hidden.to_owned());
         }
     }
@@ -205,7 +210,7 @@ fn hide_states(ctx: &RequestContext, report: &mut Report) {
     }
     report.hides_topics = removes(&mut report.states, |topic| denies(Operation::Describe, &topic.name));
     for topic in &mut report.states {
-        // These two conditions show `min.insync.replicas`.
+        // These two conditions reveal `min.insync.replicas`, which requires DescribeConfigs.
         if !topic.conditions.is_empty() && denies(Operation::DescribeConfigs, &topic.name) {
             report.hides_topics |= topic.conditions.remove(&Condition::NeedsRack).is_some();
             let blocked = topic.conditions.remove(&Condition::BelowMinimum).unwrap_or_default();

@@ -1,13 +1,15 @@
-//! OttlaSchemas: the schema registry of a node reads and writes `_schemas`. This is a private API.
+//! OttlaSchemas: lets the schema registry of a node read and write `_schemas`. This is a private API.
 //!
-//! Each broker serves it, also without a registry of its own, but only on the inter-broker listener. The
-//! sender needs a grant of ClusterAction on the cluster: `allow.everyone.if.no.acl.found` is not enough.
+//! Every broker serves it, even one that runs no registry itself, but only on the inter-broker listener. The
+//! sender needs an explicit grant of ClusterAction on the cluster: `allow.everyone.if.no.acl.found` is not
+//! enough.
 //!
-//! An append is a compare-and-append: the batch is written only if the log ends at the sender's offset.
-//! Otherwise the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be committed.
-//! Each other error proves that the log does not have the batch.
+//! An append is a compare-and-append: the batch is written only if the log ends at the offset that the sender
+//! expects, and otherwise the error is OFFSET_OUT_OF_RANGE. After REQUEST_TIMED_OUT, the batch may still be
+//! committed. Any other error guarantees that the batch is not in the log.
 //!
-//! An append without a batch claims the topic for the registries, so that this broker refuses other writers.
+//! An append without a batch only claims the topic for the registries, so that this broker refuses other
+//! writers.
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -25,16 +27,18 @@ use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use crate::{Authorization, Handler, Reply, RequestContext};
 
-/// Longest wait of a read for records, and of an append for the in-sync replicas. Then the response is sent.
+/// Maximum time that a read waits for records, or an append for the in-sync replicas, before the response is
+/// sent.
 const WAIT: Duration = Duration::from_secs(10);
-/// Milliseconds for which a claim lasts. Then clients may write again, unless this broker has a registry.
+/// Duration of a claim in milliseconds. After it expires, clients may write to the topic again, unless this
+/// broker runs a registry.
 const CLAIM_MS: i64 = 15_000;
-/// Bytes after which a read adds no further batch. The next read brings the rest.
+/// A read adds no further batch once it has this many bytes. The next read returns the remainder.
 const READ_BYTES: usize = 512 << 10;
 
 type Answer = Result<OttlaSchemasResponse, ErrorCode>;
 
-/// Serves the requests of registries, also those of this node's own.
+/// Serves the requests of schema registries, including the one on this node.
 #[derive(Clone)]
 pub struct OttlaSchemas {
     /// This broker's replicas.
@@ -68,7 +72,7 @@ impl Handler for OttlaSchemas {
 }
 
 impl OttlaSchemas {
-    /// Returns the response to a request of a sender that has the permission.
+    /// Executes a request whose sender is already authorized.
     pub fn answer(self, request: OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> {
         let answer = async move {
             let action = SchemasAction::of(&request).ok_or(ErrorCode::INVALID_REQUEST)?;
@@ -79,7 +83,7 @@ impl OttlaSchemas {
                 SchemasAction::Append if request.batch.is_empty() => Ok(OttlaSchemasResponse::default()),
                 SchemasAction::Read => read(&self.replica(&request)?, &request).await,
                 SchemasAction::FindEnd => self.find_end(&*self.replica(&request)?),
-                // No limit of memory would count the producer's state.
+                // Refuse idempotent batches, because no memory limit would account for their producer state.
                 SchemasAction::Append if has_producer_id(&request.batch) => Err(ErrorCode::INVALID_RECORD),
                 SchemasAction::Append => append(&self.replica(&request)?, &request).await,
                 SchemasAction::CheckGroup => self.check_group().await,
@@ -96,7 +100,8 @@ impl OttlaSchemas {
     }
 
     fn find_end(&self, replica: &Replica) -> Answer {
-        // After its session, this broker may have a successor with later records, and not know it.
+        // Once its session has expired, this broker may have been replaced by a leader with newer records
+        // without knowing it.
         let has_session = self.replicas.has_session();
         let view = check_position(replica, or_log_start(replica, Position::default()))?;
         if !has_session && !replica.commits_alone(view.leader_epoch) {
@@ -130,7 +135,7 @@ fn refusal(code: ErrorCode) -> OttlaSchemasResponse {
 
 /// Returns a response without batches.
 fn progress(view: &View, next: Offset) -> OttlaSchemasResponse {
-    // The earlier leader may have acknowledged records beyond the high watermark of a new one.
+    // The previous leader may have acknowledged records beyond a new leader's high watermark.
     let end = view.high_watermark.max(view.epoch_start);
     OttlaSchemasResponse { end, next, ..OttlaSchemasResponse::default() }
 }
@@ -139,7 +144,7 @@ fn position(request: &OttlaSchemasRequest) -> Position {
     Position { next: request.offset, epoch: request.last_epoch }
 }
 
-/// Lets a sender without records begin at the log start.
+/// Moves the position of a sender that has read nothing yet to the log start offset.
 fn or_log_start(replica: &Replica, from: Position) -> Position {
     if from.next == 0 { Position { next: replica.view().log_start, ..from } } else { from }
 }
@@ -151,17 +156,20 @@ async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
 }
 
 async fn append(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
-    // The log of one leader epoch only grows. So this check still holds under the lock.
+    // Within one leader epoch the log only grows, so this check is still valid when `append_at` takes the
+    // lock.
     let view = check_position(replica, or_log_start(replica, position(request)))?;
     let code = match block_in_place(|| replica.append_at(&request.batch, view.leader_epoch, request.offset)) {
         Ok(ticket) => match Ticket::wait_all(&[ticket], WAIT).await[0] {
             ErrorCode::NONE => ErrorCode::NONE,
             _ => ErrorCode::REQUEST_TIMED_OUT,
         },
-        // A failed write may have left the whole batch in the file.
+        // A failed write may still have left the complete batch in the file, so report the outcome as
+        // unknown.
         Err(ErrorCode::KAFKA_STORAGE_ERROR) => ErrorCode::REQUEST_TIMED_OUT,
         Err(code) => code,
     };
-    // The next append of the sender must have seen all records, also the uncommitted ones.
+    // Return the log end offset, because the sender must read all records, including uncommitted ones, before
+    // its next append.
     Ok(OttlaSchemasResponse { end: replica.view().log_end, ..refusal(code) })
 }

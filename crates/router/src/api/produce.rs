@@ -7,22 +7,22 @@
 //!   must be synced to disk, too. After `timeout_ms`, the response is REQUEST_TIMED_OUT.
 //!
 //! Other values get INVALID_REQUIRED_ACKS. All batches are appended before the handler returns, so the log
-//! has the order of a connection's requests. A duplicate of one of the producer's last five batches is not
-//! appended, but the response has the offsets of the first copy.
+//! preserves the order of a connection's requests. A duplicate of one of the producer's last five batches is
+//! not appended again, and the response has the offsets of the original.
 //!
-//! Sequence numbers are missing before a batch if the previous batch was refused, by this leader or by an
-//! earlier one. Both batches then get the same error ([`Refused`]). Kafka returns
-//! OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
+//! If a batch was refused, by this leader or by an earlier one, the producer's next batch arrives with a gap
+//! in its sequence numbers. It then gets the same error as the first one ([`Refused`]), so that the producer
+//! resends both in order. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
 //!
 //! Versions: 0–2 are advertised but not served, because librdkafka before 2.11 probes for them (KAFKA-18659);
 //! 3 has record batches and transactional ids; 5 adds the log start; 7 zstd (KIP-110); 8 record errors
 //! (KIP-467); 9 is flexible; 10 adds the current leader and its address (KIP-951); 12 adds partitions to
 //! transactions implicitly (KIP-890); 13 has topic ids (KIP-516).
 //!
-//! Before the first batch of a transaction, its coordinator has to confirm that the partition takes part
-//! ([`transaction`]). If the answer takes time, the batches are appended after the handler has returned. The
-//! connection's next request then waits for the response. The same holds for a schema that the broker does
-//! not know yet ([`schemas`]).
+//! Before the first batch of a transaction is appended, the coordinator has to verify that the partition is
+//! part of the transaction ([`transaction`]). If it does not respond immediately, the batches are appended
+//! after the handler has returned, and the connection's next request waits for the response. The same applies
+//! to a batch with a schema that the broker does not know yet ([`schemas`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -67,7 +67,7 @@ mod protected;
 mod schemas;
 mod transaction;
 
-/// Approximate memory in bytes that waits for the acknowledgement of one batch.
+/// Approximate memory in bytes that one batch needs while it waits for its acknowledgement.
 const WAITING_BYTES: usize = 128;
 
 /// Serves Produce.
@@ -83,7 +83,7 @@ struct Appender {
     refused: Mutex<Refused>,
 }
 
-/// A request whose batches are in the log, refused or postponed.
+/// The state of a request after each of its batches has been appended, refused or postponed.
 struct Written {
     acks: i16,
     /// The partitions that a transaction writes to for the first time.
@@ -92,11 +92,11 @@ struct Written {
     frame: Option<FrameRef>,
     response: ProduceResponse,
     failed: bool,
-    /// Bytes of the response's reasons for invalid records.
+    /// Total size in bytes of the per-record error messages in the response.
     reason_bytes: usize,
     /// Pending acknowledgements.
     tickets: Vec<Ticket>,
-    /// For each ticket, the positions of its topic and partition in the response.
+    /// For each entry of `tickets`, the positions of its topic and partition in the response.
     places: Vec<(usize, usize)>,
     postponed: Postponed,
     timeout: Duration,
@@ -208,7 +208,8 @@ impl Handler for Produce {
         if written.tickets.iter().all(|ticket| ticket.ready() == Some(ErrorCode::NONE)) {
             return Reply::Now(written.response);
         }
-        // A slow follower of one partition must not keep the memory for requests from all producers.
+        // Release the request's frame during the wait. Otherwise a slow follower of one partition could tie
+        // up the request memory that all producers need.
         let holds = detach(&mut written.response.responses) + written.tickets.len() * WAITING_BYTES;
         Reply::later(written.acknowledged(self.appender.clone())).holding(holds)
     }
@@ -288,7 +289,8 @@ fn failed(index: i32, code: ErrorCode) -> PartitionProduceResponse {
         .with_log_start_offset(-1)
 }
 
-/// Copies the names, so that they do not keep the request's frame in memory. Returns the topics' bytes.
+/// Copies the topic names, so that they do not keep the request's frame in memory. Returns the memory size of
+/// the topics in bytes.
 fn detach(topics: &mut [TopicProduceResponse]) -> usize {
     let mut bytes = size_of_val(topics);
     for topic in topics {
@@ -333,8 +335,9 @@ fn name_leaders(response: &mut ProduceResponse, image: &Image, version: i16, lis
     }
 }
 
-/// Returns the error of the whole request, if there is one, and its message. As in Kafka, the first batch of
-/// any partition can cause it: by an unknown format, or by a transaction that the request does not name.
+/// Returns the error and message that fail the whole request, if any. As in Kafka, the first batch of any
+/// partition can cause this, by having an unknown format or by being transactional in a request without a
+/// transactional id.
 fn request_fault(request: &ProduceRequest) -> Option<(ErrorCode, Option<String>)> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     partitions.filter_map(|partition| partition.records.as_deref()).find_map(|records| {

@@ -24,7 +24,7 @@ impl Handler for PushTelemetry {
     type Response = PushTelemetryResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    /// Clients send this between their other requests, so it must not wait for long ones.
+    /// Clients send this between their other requests, so it must not queue behind long-running requests.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
         ottla_net::Work::Large
     }

@@ -1,6 +1,7 @@
 //! ReadShareGroupState (84), version 0: returns the state of share partitions (KIP-932).
 //!
-//! The leader of a partition sends this request before its first delivery. Its epoch fences earlier leaders.
+//! A partition leader sends this request before its first delivery. The leader epoch in the request fences
+//! earlier leaders.
 
 use std::ops::RangeInclusive;
 

@@ -3,7 +3,7 @@
 //! The group coordinator sends this request for DescribeShareGroupOffsets. As in Kafka, the leader epoch of
 //! the request has no effect.
 //!
-//! Versions: 1 has the number of finished records (KIP-1226).
+//! Versions: 1 adds the number of records whose delivery is complete (KIP-1226).
 
 use std::ops::RangeInclusive;
 

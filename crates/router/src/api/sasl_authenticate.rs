@@ -1,7 +1,7 @@
 //! SaslAuthenticate (36), versions 0–2 (KIP-152, KIP-368).
 //!
-//! A listener without SASL refuses this request. On listeners with SASL, `authentication.rs` serves the
-//! request before it comes here, unless the client has already authenticated.
+//! This handler only rejects the request. It is reached on a listener without SASL, or if the client has
+//! already authenticated. In all other cases, `authentication.rs` serves the request.
 
 use std::ops::RangeInclusive;
 

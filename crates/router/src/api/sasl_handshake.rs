@@ -1,8 +1,8 @@
 //! SaslHandshake (17), versions 0–1 (KIP-43, KIP-152).
 //!
-//! Clients send this request if their configuration names a SASL mechanism. A listener without SASL refuses
-//! it, and the client can then report the wrong configuration. On listeners with SASL, `authentication.rs`
-//! serves the request before it comes here.
+//! Clients send this request if they are configured with a SASL mechanism. This handler rejects it on a
+//! listener without SASL, so that the client can report the misconfiguration. On listeners with SASL,
+//! `authentication.rs` intercepts the request before it gets here.
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,8 @@
 //! ShareAcknowledge (79), versions 1–2.
 //!
-//! Accepts, releases or rejects records that the member holds (KIP-932). The response waits until the
-//! outcomes are stored. One bad range refuses all ranges of its partition. Epoch -1 then closes the session,
-//! and releases the remaining records.
+//! Accepts, releases or rejects records that the member has acquired (KIP-932). The response waits until the
+//! acknowledgements are persisted. If one range is invalid, all ranges of that partition are refused. With
+//! epoch -1, the session is closed afterwards, which releases the remaining records.
 //!
 //! Versions: 2 renews locks (KIP-1222).
 

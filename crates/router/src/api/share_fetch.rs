@@ -1,11 +1,11 @@
 //! ShareFetch (78), versions 1–2.
 //!
 //! Acquires records for a member of a share group, from all partitions of its session (KIP-932). The request
-//! may also acknowledge records. These are stored first, so released records can return in the same response.
-//! The leader does not check that the member belongs to the group.
+//! may also carry acknowledgements. They are persisted first, so that released records can be redelivered in
+//! the same response. The leader does not check that the member belongs to the group.
 //!
-//! The response lists the request's partitions, and others with records or errors. It has only batches with
-//! acquired records. Epoch -1 closes the session and acquires nothing.
+//! The response lists the partitions of the request, and any other partitions that have records or errors. It
+//! contains only batches with acquired records. Epoch -1 closes the session and acquires nothing.
 //!
 //! Versions: 2 adds the acquire mode (KIP-1206), and renews locks (KIP-1222).
 
@@ -27,7 +27,8 @@ use crate::{
     share::{Readable, ShareParts, ShareReply, acknowledgements},
 };
 
-/// Maximum number of entries that a worker serves itself. Clients may send one for each acknowledged record.
+/// Maximum number of entries in a request that is served on a Tokio worker thread. The limit is high because
+/// clients may send one entry for each acknowledged record.
 const FEW_ENTRIES: u32 = 2048;
 
 /// Serves ShareFetch.
@@ -53,7 +54,8 @@ impl Handler for ShareFetch {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         match self.serve(ctx, &request) {
             Ok(reply) => reply,
-            // Clients repeat the request at once. As in Kafka, the wait slows them down.
+            // Clients retry this error immediately, so the response is delayed to slow them down, as in
+            // Kafka.
             Err(code @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
                 let wait = millis(request.max_wait_ms);
                 let answer = async move {
@@ -156,7 +158,8 @@ impl ShareFetch {
             member,
             SessionFetch { connection, epoch, listed, forgotten: &forgotten.collect() },
         )?;
-        // A consumer may send nothing during long work. Closing its connection would take the records back.
+        // A consumer may send nothing while it processes records. Its connection must not be closed as idle
+        // during that time, because that would release the records.
         let max_lock_ms = deliveries.settings(&member.group).max_lock_ms;
         if max_lock_ms > 0 {
             ctx.client.keep_open_until(
@@ -169,8 +172,9 @@ impl ShareFetch {
         Ok(selection)
     }
 
-    /// Applies the limits of the broker and of the client's quota. Acquired records must be sent, so a client
-    /// above its quota acquires none. Returns the throttle time in milliseconds.
+    /// Applies the broker's size limit and the client's quota. A client that exceeds its quota acquires no
+    /// records, because records have to be sent once they are acquired. Returns the throttle time in
+    /// milliseconds.
     fn limit(&self, ctx: &RequestContext, fetch: &mut Fetch) -> i32 {
         let by_quota = ctx.charge.as_ref().map_or(usize::MAX, Charge::fetch_max_bytes);
         fetch.max_bytes = fetch.max_bytes.min(self.max_bytes).min(by_quota);
@@ -184,7 +188,7 @@ impl ShareFetch {
     }
 }
 
-/// Checks the fields that must fit together, and returns the acquire mode.
+/// Checks that the request's fields are consistent with each other, and returns the acquire mode.
 fn check(request: &ShareFetchRequest) -> Result<AcquireMode, ErrorCode> {
     let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     let opens_with_acknowledgements = request.share_session_epoch == OPEN && has_acknowledgements(request);

@@ -1,7 +1,7 @@
 //! ShareGroupDescribe (77), version 1 (KIP-932).
 //!
-//! Leaders of partitions also ask whether a member is still in its group. So unlike in Kafka, a principal
-//! with ClusterAction on the cluster may describe each share group.
+//! Partition leaders also use this API, to find out whether a member is still in its group. Therefore, unlike
+//! in Kafka, a principal with ClusterAction on the cluster may describe any share group.
 
 use std::ops::RangeInclusive;
 
@@ -48,7 +48,8 @@ impl Handler for ShareGroupDescribe {
     }
 }
 
-/// Returns the context for the checks of groups and topics. Brokers pass all of these checks.
+/// Returns the context in which groups and topics are authorized. For a broker it has no authorizer, so that
+/// every check passes.
 pub(super) fn rights(ctx: &RequestContext) -> RequestContext {
     let authorizer = if ctx.is_broker() { None } else { ctx.authorizer.clone() };
     RequestContext { authorizer, ..ctx.clone() }

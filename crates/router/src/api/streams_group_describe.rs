@@ -29,9 +29,9 @@ use crate::{
 
 /// Name of the only assignor.
 const STICKY: &str = "sticky";
-/// Status of a description that no member has sent.
+/// Topology description status: no member has sent a description.
 const NOT_STORED: i8 = 1;
-/// Status of a description that the response has.
+/// Topology description status: the response contains the description.
 const AVAILABLE: i8 = 3;
 
 pub(crate) struct StreamsGroupDescribe(pub(crate) ModernGroups);
@@ -166,7 +166,7 @@ fn member(member: &MemberView<Streams>, reported: Option<&TaskOffsets>) -> Membe
         .with_client_tags(process.tags.iter().map(|(key, value)| pair(key, value)).collect())
         .with_task_offsets(reported.map(|it| offsets(&it.offsets)).unwrap_or_default())
         .with_task_end_offsets(reported.map(|it| offsets(&it.end_offsets)).unwrap_or_default())
-        // Unlike ConsumerGroupDescribe, Kafka omits the tasks that the member must give up.
+        // As in Kafka, and unlike in ConsumerGroupDescribe, tasks that are pending revocation are omitted.
         .with_assignment(assignment(current.assigned.keys()))
         .with_target_assignment(assignment(target.iter()))
 }

@@ -66,7 +66,7 @@ impl Handler for StreamsGroupHeartbeat {
     }
 }
 
-/// Acts on the coordinator's answer.
+/// Turns the coordinator's result into a response.
 struct Responder {
     client: RequestContext,
     group_id: Arc<str>,
@@ -83,7 +83,7 @@ impl Responder {
     }
 }
 
-/// True if the work for an answer grows with the group or its topology.
+/// True if the cost of building the response grows with the group or its topology.
 fn may_be_large(answer: &StreamsAnswer) -> bool {
     let tasks = answer.member.assignment.as_ref().map_or(0, |current| current.assigned.len());
     tasks > FEW_UNITS || answer.endpoints.is_some() || !answer.missing_topics.is_empty()
@@ -93,7 +93,8 @@ fn refusal(error: &ApiError) -> Response {
     Response::default().with_error_code(error.code.0).with_error_message(message(error))
 }
 
-/// Returns the response without endpoints. `obstacle` says why the internal topics are not created.
+/// Returns the response without endpoints. `obstacle` is the reason why the internal topics could not be
+/// created.
 fn response(answer: &StreamsAnswer, obstacle: Option<&str>) -> Response {
     let status = answer.status.iter().map(|status| {
         let detail = match (status.code, obstacle) {
@@ -112,7 +113,7 @@ fn response(answer: &StreamsAnswer, obstacle: Option<&str>) -> Response {
                 .collect(),
         )
     };
-    // As in Kafka 4.4, version 0 has 0 in its own field for the recovery lag.
+    // As in Kafka 4.4, version 0's separate field for the recovery lag is left at 0.
     Response::default()
         .with_member_id(wire(&answer.member.member_id))
         .with_member_epoch(answer.member.member_epoch)

@@ -1,6 +1,6 @@
 //! StreamsGroupTopologyDescriptionUpdate (93), version 0 (KIP-1331).
 //!
-//! The coordinator keeps a description as bytes, in the format of StreamsGroupDescribe.
+//! The coordinator stores a topology description as opaque bytes, encoded as in StreamsGroupDescribe.
 
 use std::ops::RangeInclusive;
 
@@ -31,7 +31,7 @@ use crate::{
     text::{message, shared},
 };
 
-/// The version of StreamsGroupDescribe whose format a kept description has.
+/// The version of StreamsGroupDescribe in which stored descriptions are encoded.
 const KEPT_VERSION: i16 = 1;
 /// Type of a node that reads topics.
 const SOURCE: i8 = 1;
@@ -49,7 +49,7 @@ pub(crate) struct StreamsGroupTopologyDescriptionUpdate {
 impl StreamsGroupTopologyDescriptionUpdate {
     fn update(&self, ctx: &RequestContext, request: &Request) -> Result<UpdateDescription, ApiError> {
         self.groups.check(ctx, Operation::Read, &request.group_id)?;
-        // This error comes before those about the description.
+        // This error takes precedence over errors in the description.
         if !self.has_plugin {
             let text = "The broker has no streams group topology description plugin configured.";
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, text));
@@ -87,7 +87,7 @@ impl Handler for StreamsGroupTopologyDescriptionUpdate {
     }
 }
 
-/// Decodes a description that the coordinator has kept.
+/// Decodes a description that the coordinator has stored.
 pub(crate) fn decode_description(mut kept: Bytes) -> Option<Description> {
     Description::decode(&mut kept, KEPT_VERSION).ok()
 }
@@ -114,7 +114,7 @@ fn encode_description(description: &sent::TopologyDescription) -> Result<Bytes, 
     Ok(bytes.freeze())
 }
 
-/// Returns the node with only the fields of its type, as Kafka keeps it.
+/// Returns the node with only the fields that apply to its type, as Kafka stores it.
 fn node(node: &sent::TopologyDescriptionNode) -> Result<Node, ApiError> {
     let kept = Node::default()
         .with_name(node.name.clone())

@@ -1,8 +1,8 @@
 //! TxnOffsetCommit (28), versions 0–6: commits offsets of a group in a transaction (KIP-98).
 //!
-//! The offsets count when the transaction commits. So the group's partition of `__consumer_offsets` takes
-//! part in the transaction. The transaction's coordinator has to confirm that before the first offsets are
-//! written.
+//! The offsets take effect only when the transaction commits, so the group's partition of
+//! `__consumer_offsets` is part of the transaction. The transaction coordinator has to confirm this before
+//! the first offsets are written.
 //!
 //! Versions: 2 has leader epochs; 3 has the group's member and generation (KIP-447); 4 may return
 //! TRANSACTION_ABORTABLE; from 5 on, the coordinator adds the partition (KIP-890); 6 has topic ids, and the
@@ -45,8 +45,8 @@ pub(crate) struct TxnOffsetCommit {
 }
 
 impl TxnOffsetCommit {
-    /// Returns `None` if the transaction has offsets in the group's partition already, or if another broker
-    /// leads that partition.
+    /// Starts the verification of the group's partition. Returns `None` if the transaction already has
+    /// offsets in that partition, or if another broker leads it.
     fn verify(&self, group: &str, producer: &Producer) -> Option<Verification> {
         let topic = self.replicas.topic(OFFSETS_TOPIC)?;
         topic
@@ -160,7 +160,8 @@ impl Handler for TxnOffsetCommit {
             };
             let outcome = match verified {
                 Some(Ok(verification)) => {
-                    // The records are in the log when this call returns.
+                    // `submit` appends the records before it returns, so the verification can be dropped
+                    // then.
                     let pending = submit(&ctx, &producer);
                     drop(verification);
                     wait_for_commit(groups, pending).await
@@ -174,13 +175,13 @@ impl Handler for TxnOffsetCommit {
     }
 }
 
-/// Translates an error of the transaction's coordinator.
+/// Translates an error of the transaction coordinator into one that the client can handle.
 fn error_of_transaction(error: ErrorCode, version: i16) -> ErrorCode {
     match error {
         ErrorCode::TRANSACTION_ABORTABLE if !knows_abortable(version) => ErrorCode::INVALID_TXN_STATE,
-        // Clients retry after this error, without a new search for the group's coordinator.
+        // Clients retry this error without looking up the group coordinator again.
         ErrorCode::NETWORK_EXCEPTION => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        // The group has moved during the verification. Clients search for it only after this error.
+        // The group has moved during the verification. Only NOT_COORDINATOR makes clients look it up again.
         ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::NOT_COORDINATOR,
         error => error,
     }

@@ -1,9 +1,10 @@
 //! UpdateFeatures (57), versions 0–2 (KIP-584, KIP-778, KIP-853, KIP-1022).
 //!
-//! Raises or lowers finalized features. Raft keeps `kraft.version`, the controller keeps the other features.
-//! So the controller first validates the whole request, then raft raises `kraft.version`, then the controller
-//! changes the others. Versions: 1 adds `validate_only` and the kind of downgrade; 2 has no results per
-//! feature.
+//! Upgrades or downgrades finalized features. Raft owns `kraft.version` while the controller owns all other
+//! features, so a request takes up to three steps: the controller validates the whole request, raft upgrades
+//! `kraft.version`, and the controller changes the other features.
+//!
+//! Versions: 1 adds `validate_only` and the kind of downgrade; 2 has no results per feature.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -94,7 +95,7 @@ async fn upgrade(
     submit(quorum, Requested { question: FeatureUpdate { request, kraft_version: wanted }, asker }).await
 }
 
-/// Returns the error of the whole request after raft refused `kraft.version`.
+/// Returns the top-level error of the response after raft has refused to upgrade `kraft.version`.
 fn error_of_all(error: ApiError) -> ApiError {
     if is_not_controller(error.code.0) {
         return ErrorCode::NOT_CONTROLLER.into();

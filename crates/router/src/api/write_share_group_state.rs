@@ -1,9 +1,9 @@
 //! WriteShareGroupState (85), versions 0–1: stores the outcomes of deliveries (KIP-932).
 //!
-//! The leader of a partition sends this request. A batch with impossible values gets INVALID_REQUEST. Kafka
-//! stores such a batch.
+//! Partition leaders send this request. A state batch with impossible values is rejected with
+//! INVALID_REQUEST, whereas Kafka stores it.
 //!
-//! Versions: 1 has the number of finished records (KIP-1226).
+//! Versions: 1 adds the number of records whose delivery is complete (KIP-1226).
 
 use std::ops::RangeInclusive;
 

@@ -37,7 +37,7 @@ impl Handler for WriteTxnMarkers {
     }
 
     fn handle(&self, _: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
-        // Each partition gets one marker per producer, so that a small request cannot fill a log.
+        // Each partition gets at most one marker per producer, so that a small request cannot fill a log.
         let mut seen = HashSet::new();
         for marker in &mut request.markers {
             let producer = (marker.producer_id, marker.producer_epoch);

@@ -1,5 +1,5 @@
-//! Checks passwords that arrive over HTTP. Both sides of a client's login run here, so the rules are the
-//! same.
+//! Checks passwords that arrive over HTTP. It runs both the client side and the server side of a SASL
+//! exchange in process, so that the same rules apply as for Kafka clients.
 
 use ottla_config::{PasswordLogin, SaslListener, SaslMechanism, SaslRules, Secret};
 use ottla_security_core::{
@@ -23,11 +23,12 @@ pub struct AcceptedPassword {
     basis: Basis,
 }
 
-/// The facts that a login depends on.
+/// The credentials that an authentication was based on. It stays valid only as long as they do.
 #[derive(PartialEq)]
 enum Basis {
     Token(Secret),
-    /// All credentials of a name. A new password for one hash of SCRAM also ends the logins with the other.
+    /// All stored credentials of a user, so that changing the password for one SCRAM hash also invalidates
+    /// authentications that used the other.
     Stored {
         plain: Option<Secret>,
         scram: Vec<Credential>,
@@ -42,7 +43,7 @@ impl Authenticator {
         let rules = self.rules(listener);
         rules.mechanisms.iter().find_map(|own| {
             let mechanism = own.mechanism;
-            // The basis is read first. So a change during the exchange ends the login.
+            // The credentials are read first, so that a change during the exchange invalidates the result.
             let basis = match (mechanism, name) {
                 (SaslMechanism::OauthBearer, "") => Basis::Token(Secret(password.into())),
                 (SaslMechanism::OauthBearer | SaslMechanism::Gssapi, _) | (_, "") => return None,
@@ -72,7 +73,7 @@ impl Authenticator {
         Basis::Stored { plain: rules.users.get(name).cloned(), scram: scram.collect() }
     }
 
-    /// Runs both sides of a login. Returns the user and the lifetime.
+    /// Runs both sides of a SASL exchange. Returns the user and the session lifetime in milliseconds.
     fn exchange(
         &self,
         rules: &SaslListener,
@@ -89,7 +90,8 @@ impl Authenticator {
         loop {
             let accepted = self.check(&mut sasl, rules, &token).ok()?;
             if sasl.stage() == Stage::Requests {
-                // A token may be accepted just after its end. Its lifetime of 0 would then mean no limit.
+                // A token may be accepted just after it has expired. Its remaining lifetime is then 0, which
+                // the caller would interpret as unlimited.
                 let is_over = sasl.is_expired(self.clock.ticks().plus(1));
                 return if is_over { None } else { Some((sasl.principal()?.clone(), accepted.lifetime_ms)) };
             }

@@ -40,8 +40,7 @@ fn authenticator() -> Authenticator {
     Authenticator::new(configs, Arc::new(image), Arc::default(), Arc::new(Stopped), Box::new(|| 7))
 }
 
-/// Sends the tokens of a login. Returns the first outcome that is not an immediate response, or `None` after
-/// a success.
+/// Runs a SASL exchange. Returns the first outcome that is not an immediate response, or `None` on success.
 fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcome> {
     let mut sasl = Box::<Authentication>::default();
     sasl.handshake(&authenticator.rules("CLIENTS"), login.mechanism.name(), 0).expect("enabled");

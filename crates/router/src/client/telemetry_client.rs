@@ -1,4 +1,4 @@
-//! The properties of a client that client metrics subscriptions can name.
+//! The client properties that a client metrics subscription can match on.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::Purpose;
 use crate::RequestContext;
 
-/// Kafka's name for software that the client does not name.
+/// Kafka's placeholder for a client that does not report its software.
 const UNKNOWN: &str = "unknown";
 
 /// Calls `run` with the client of a request.
@@ -24,7 +24,7 @@ pub(crate) fn with_client<T>(ctx: &RequestContext, run: impl FnOnce(&Client<'_>)
     })
 }
 
-/// Lets the client begin anew when it connects again.
+/// Forgets the client instance when its connection closes, so that it starts afresh when it reconnects.
 pub(crate) fn forget_at_close(ctx: &RequestContext, telemetry: &Arc<Telemetry>, instance: Uuid) {
     let telemetry = Arc::downgrade(telemetry);
     ctx.client.at_close(Purpose::Telemetry, move || {

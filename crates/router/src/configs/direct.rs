@@ -1,4 +1,4 @@
-//! Checks changes of configuration that reach a controller without passing a broker (KIP-919).
+//! Validates configuration changes that are sent directly to a controller, bypassing the brokers (KIP-919).
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -14,7 +14,8 @@ use crate::{
 
 /// A request that changes the configuration of resources.
 pub(crate) trait ConfigRequest: CommandRequest {
-    /// Removes the resources that [`check`] refuses. Returns a function that adds them to the response.
+    /// Removes the resources that [`check`] rejects. Returns a function that adds their errors to the
+    /// response.
     fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send>;
 }
 

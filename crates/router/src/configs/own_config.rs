@@ -1,7 +1,7 @@
-//! Checks changes of broker configuration before they go to the controller (KIP-226).
+//! Validates changes to broker configuration before they are forwarded to the controller (KIP-226).
 //!
-//! A broker accepts changes of its own values and of the cluster-wide defaults, if it can apply them without
-//! a restart.
+//! A broker accepts changes to its own settings and to the cluster-wide defaults only if it can apply them
+//! without a restart.
 
 use std::sync::Arc;
 
@@ -26,14 +26,15 @@ pub type CheckFiles = Arc<dyn Fn(&Layers) -> Result<(), String> + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct OwnConfig {
     pub(crate) image: Arc<ImageCell>,
-    /// The values at start, from file, environment and arguments.
+    /// The static values from startup: the file, the environment and the arguments.
     pub(crate) started_with: Arc<Settings>,
     pub(crate) node_id: NodeId,
     pub(crate) check_files: CheckFiles,
 }
 
 impl OwnConfig {
-    /// Checks changes of a broker resource. Accepts malformed requests, because the controller refuses them.
+    /// Validates incremental changes to a broker resource. Malformed requests pass, because the controller
+    /// rejects them.
     pub(crate) fn check_changes(&self, changes: &Changes) -> Result<(), ApiError> {
         if is_malformed(changes.configs.iter().map(|config| (&*config.name, needs_value(config)))) {
             return Ok(());
@@ -94,9 +95,10 @@ impl OwnConfig {
     }
 }
 
-/// Counts how often a request names this node, its loggers, and the defaults of all brokers.
+/// Counts how often a request refers to this node, to its loggers, and to the defaults of all brokers.
 ///
-/// The node does much work for each of these resources. Its id has several spellings (`1`, `01`).
+/// Each of these resources is expensive to process, so repeats are rejected. Comparing names would not find
+/// them all, because a node id has several spellings (`1`, `01`).
 pub(crate) struct OwnResources {
     node_id: NodeId,
     times: [usize; 3],
@@ -114,7 +116,8 @@ impl OwnResources {
         own
     }
 
-    /// Refuses such a resource if the request names it twice. As in Kafka, this is the first check.
+    /// Rejects one of these resources if the request lists it more than once. As in Kafka, this is the first
+    /// check.
     pub(crate) fn check_once(&self, kind: i8, name: &str) -> Result<(), ApiError> {
         let is_repeated = self.place(kind, name).is_some_and(|place| self.times[place] > 1);
         if is_repeated { Err(named_twice()) } else { Ok(()) }

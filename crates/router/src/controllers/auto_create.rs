@@ -1,7 +1,7 @@
-//! Creates topics that do not exist when clients first use them.
+//! Auto-creates missing topics when clients first use them.
 //!
-//! As in Kafka, the quota of a client pays for the topics that it uses (KIP-599). A broker requests the
-//! topics of its coordinators for itself, so its own quota pays for them.
+//! As in Kafka, the creation is charged to the quota of the client that uses the topic (KIP-599). The
+//! internal topics of coordinators are requested by the broker itself, and are charged to the broker's quota.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -18,12 +18,12 @@ use tokio::time::timeout;
 use super::Controllers;
 use crate::RequestContext;
 
-/// Longest wait for the topic of a coordinator. Longer than a normal creation, shorter than the request
-/// timeout of clients.
+/// Maximum wait for the creation of a coordinator's topic. It is longer than a normal creation, but shorter
+/// than the request timeout of clients.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
 
 impl Controllers {
-    /// Creates `__share_group_state` when the store needs it.
+    /// Registers a callback that creates `__share_group_state` when the state store needs it.
     pub fn create_topic_for(self: &Arc<Self>, store: &StateStore) {
         // A strong reference would be a cycle: this node's controller passes its images to the store.
         let controllers = Arc::downgrade(self);
@@ -37,10 +37,10 @@ impl Controllers {
         });
     }
 
-    /// Creates the topic of a kind of coordinator. A failure is logged.
+    /// Creates the internal topic of a coordinator. A failure is logged.
     pub async fn create_internal(&self, name: &str) {
         let created = timeout(CREATION_WAIT, self.active.create_topic(self.creatable(name))).await;
-        // An election of the controller needs no warning.
+        // A controller election is not worth a warning.
         if let Ok(Err(Error::Code { code, message, .. })) = created
             && error_for_client(code) != ErrorCode::LEADER_NOT_AVAILABLE
         {
@@ -70,9 +70,9 @@ impl Controllers {
         }
     }
 
-    /// Runs [`auto_create`](Self::auto_create) in a task, so that the caller can answer first.
+    /// Runs [`auto_create`](Self::auto_create) in a background task, so that the caller can respond first.
     ///
-    /// Skips topics that are being created already. So there are never more tasks than topics.
+    /// Topics that are already being created are skipped, so there are never more tasks than topics.
     pub(crate) fn create_later(
         self: &Arc<Self>,
         mut names: Vec<Arc<str>>,

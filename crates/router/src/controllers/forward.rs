@@ -1,7 +1,7 @@
 //! Forwards requests of clients to the active controller, in Envelopes (KIP-590).
 //!
-//! This node decodes request and response, because it may answer some parts of a request itself. See
-//! AlterConfigs.
+//! The broker decodes both the request and the response instead of passing bytes through, because it may
+//! serve some parts of a request itself. AlterConfigs is an example.
 
 use std::{any::Any, net::IpAddr, ops::RangeInclusive, sync::Arc};
 
@@ -60,8 +60,8 @@ where
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
-    /// A step of a long request may have to wait. That would delay a new connection to the controller, which
-    /// all forwarded requests share.
+    /// Not `Work::Long`, because a step of a long request may have to wait for its turn. That could delay
+    /// opening the connection to the controller, which all forwarded requests share.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
         ottla_net::Work::Large
     }
@@ -97,8 +97,8 @@ where
 }
 
 impl Controllers {
-    /// Sends a request that a client has caused without sending it, such as the creation of a topic that the
-    /// client uses. The controller checks the client's permissions and quotas.
+    /// Sends a request on behalf of a client that has only caused it implicitly, such as the auto-creation of
+    /// a topic. The controller applies the client's permissions and quotas.
     pub(crate) fn send_for<R>(
         &self,
         client: &RequestContext,
@@ -208,7 +208,7 @@ impl Question for FromClient {
         let senders = envelope.request_principal.iter().chain(envelope.unknown_tagged_fields.values());
         let fields = senders.chain([&envelope.request_data, &envelope.client_host_address]);
         if fields.map(Bytes::len).sum::<usize>() > self.max_bytes {
-            // The controller would close the connection of all clients, at each attempt.
+            // Every attempt would make the controller close the connection that all clients share.
             return Ok(Err(ErrorCode::MESSAGE_TOO_LARGE));
         }
         let (_, answer) = peer.ask::<EnvelopeRequest>(0..=0, |_| envelope).await?;
@@ -228,7 +228,7 @@ impl Question for FromClient {
     }
 }
 
-/// Returns the response if its sender is the active controller.
+/// Returns the response, or NOT_CONTROLLER if its sender was not the active controller.
 fn active<R: ControllerRequest>(response: R::Response) -> Answer {
     if has_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(erase(response)) }
 }

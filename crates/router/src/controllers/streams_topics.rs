@@ -1,6 +1,7 @@
 //! Creates the internal topics of Streams applications in the background (KIP-1071).
 //!
-//! A member's permissions and quota apply. Its later heartbeats report why a creation has failed.
+//! The topics are created with the permissions and quota of the member whose heartbeat found them missing. If
+//! the creation fails, later heartbeat responses report the reason.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -21,13 +22,13 @@ use crate::{
     text::{cut, shared},
 };
 
-/// Longest time for one attempt, in milliseconds. After that, the attempt has failed.
+/// Timeout of one attempt, in milliseconds.
 const TIMEOUT_MS: u16 = 30_000;
-/// Time after a failure in which a group gets no new attempt.
+/// Backoff after a failure, before the group's next attempt.
 const RETRY: Duration = Duration::from_secs(2);
 /// Time for which a failure is remembered if no new attempt starts.
 const REMEMBERED: Duration = Duration::from_secs(10);
-/// Maximum length of a failure's reason in bytes. The rest is cut off.
+/// Length in bytes to which the reason for a failure is truncated.
 const MAX_REASON: usize = 1000;
 /// Maximum number of failed or forbidden topics that a response names.
 const NAMED: usize = 3;
@@ -43,7 +44,8 @@ impl StreamsTopics {
         Self { controllers, attempts: Mutex::default() }
     }
 
-    /// Starts to create the missing topics. Returns a sentence for the client if something prevents that.
+    /// Starts creating the missing topics. Returns a message for the client if it is not authorized to create
+    /// them, or if the last attempt failed.
     pub(crate) fn create(
         self: &Arc<Self>,
         client: &RequestContext,
@@ -91,13 +93,14 @@ impl StreamsTopics {
     }
 }
 
-/// Names the first topics that the client may not create. As in Kafka, one such topic prevents all others.
+/// Returns a message with the first few topics that the client may not create. As in Kafka, one such topic
+/// prevents the creation of all others.
 fn denial(client: &RequestContext, topics: &[TopicInfo]) -> Option<String> {
     if client.would_allow(Operation::Create, Resource::CLUSTER) {
         return None;
     }
     let names = topics.iter().map(|topic| &*topic.name);
-    // Each denial is a line in the log, so the checks end early.
+    // Each denial is logged, so only as many topics are checked as the message needs.
     let mut denied = names.filter(|name| !client.allows(Operation::Create, Resource::topic(name)));
     let named: Vec<&str> = denied.by_ref().take(NAMED).collect();
     let more = if denied.next().is_some() { " and more" } else { "" };
@@ -125,7 +128,7 @@ fn failed(names: &[Arc<str>], answer: Result<CreateTopicsResponse, ErrorCode>) -
     failed.collect()
 }
 
-/// Returns Kafka's sentence about the topics that an attempt has not created.
+/// Returns Kafka's message about the topics that an attempt has not created.
 fn report(failed: &[(Arc<str>, String)]) -> Option<String> {
     let named: Vec<String> =
         failed.iter().take(NAMED).map(|(name, reason)| format!("{name} ({reason})")).collect();
@@ -143,7 +146,7 @@ struct Attempts(HashMap<Arc<str>, Attempt>);
 struct Attempt {
     /// `None` while the attempt runs.
     failed_at: Option<Instant>,
-    /// The sentence about the last failure. It stays while the next attempt runs.
+    /// The message about the last failure. It is kept while the next attempt runs.
     report: Option<String>,
 }
 
@@ -158,7 +161,7 @@ impl Attempts {
         self.0.get(group_id)?.report.clone()
     }
 
-    /// Notes a new attempt. Returns false if one runs, or has just failed.
+    /// Records the start of an attempt. Returns false if one is running or has failed too recently.
     fn start(&mut self, group_id: &Arc<str>, now: Instant) -> bool {
         let is_due = self.0.get(group_id).is_none_or(|last| last.has_failed_for(RETRY, now));
         if is_due {

@@ -1,4 +1,4 @@
-//! Questions to group coordinators.
+//! Submits requests to group coordinators.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use ottla_coordinator_manager::{
 
 use crate::{Reply, RequestContext, coordinators::pending::all};
 
-/// Sends a question to the coordinator of a group.
+/// Submits a request to the coordinator of a group.
 pub(crate) fn ask<Q: Ask<Groups>>(
     coordinators: &Coordinators,
     group_id: &str,
@@ -19,7 +19,7 @@ pub(crate) fn ask<Q: Ask<Groups>>(
     Reply::from(coordinators.submit(group_id, question))
 }
 
-/// Same as [`ask`], for a question that may add a group or a member.
+/// Like [`ask`], for a request that may create a group or a member, and therefore identifies its client.
 pub(crate) fn ask_for<Q: Ask<Groups>>(
     ctx: &RequestContext,
     coordinators: &Coordinators,
@@ -29,7 +29,7 @@ pub(crate) fn ask_for<Q: Ask<Groups>>(
     Reply::from(coordinators.submit_for(Some(&ctx.creator()), group_id, question))
 }
 
-/// Returns the outcome of a commit. A group's first commit in a topic also waits for the backup.
+/// Returns the outcome of an offset commit. A group's first commit for a topic also waits for the backup.
 pub(crate) fn committed(
     coordinators: &Arc<Coordinators>,
     pending: Pending<OffsetCommitAnswer>,
@@ -43,7 +43,7 @@ pub(crate) fn committed(
     }
 }
 
-/// Waits for the outcome of [`committed`].
+/// The async form of [`committed`].
 pub(crate) async fn wait_for_commit(
     coordinators: Arc<Coordinators>,
     pending: Pending<OffsetCommitAnswer>,
@@ -55,7 +55,7 @@ pub(crate) async fn wait_for_commit(
     outcome
 }
 
-/// Sends several questions, each to the coordinator of its group. The answers have the same order.
+/// Submits each request to the coordinator of its group. The results are in the order of the requests.
 pub(crate) fn ask_all<Q: Ask<Groups>>(
     coordinators: &Coordinators,
     questions: impl Iterator<Item = (Arc<str>, Q)>,

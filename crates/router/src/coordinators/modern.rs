@@ -20,24 +20,25 @@ use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
 
 use crate::{Reply, RequestContext, Services, coordinators::groups::ask_all, text::shared};
 
-/// Maximum number of partitions or tasks in a response that a worker builds itself.
+/// Maximum number of partitions or tasks in a response that is built on a Tokio worker thread.
 pub(crate) const FEW_UNITS: usize = 4096;
 
-/// The building of responses that grow with a group. An answer that waited for the log arrives on a worker.
+/// Moves the building of responses that grow with a group off the Tokio worker threads, which is where a
+/// result arrives if it had to wait for the log.
 pub(crate) static LARGE_ANSWERS: Computations = Computations::new();
 
 /// This broker's groups of one type.
 pub(crate) struct ModernGroups {
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) image: Arc<ImageCell>,
-    /// The feature that turns the type on.
+    /// The feature that enables this group type.
     feature: &'static str,
-    /// True if `group.coordinator.rebalance.protocols` has the type.
+    /// True if `group.coordinator.rebalance.protocols` includes this group type.
     is_configured: bool,
     warnings: WarnOnce,
 }
 
-/// A group id of a request, with the group or the error.
+/// A group id from a request, with the group or an error.
 pub(crate) type Found<T> = (GroupId, Result<T, ApiError>);
 
 impl ModernGroups {
@@ -62,7 +63,8 @@ impl ModernGroups {
         Self { coordinators, image, feature, is_configured, warnings: WarnOnce::default() }
     }
 
-    /// Checks that the type is on, and then the client's permission. Kafka has the same order.
+    /// Checks that the group type is enabled, and then that the client is authorized, in the same order as
+    /// Kafka.
     pub(crate) fn check(
         &self,
         ctx: &RequestContext,
@@ -70,7 +72,7 @@ impl ModernGroups {
         id: &str,
     ) -> Result<(), ErrorCode> {
         if !self.is_configured || self.image.load().feature_level(self.feature) < 1 {
-            // Tools also describe groups just to find out their type. Only members need advice.
+            // Only members cause a warning, because tools also describe groups just to find out their type.
             if operation == Operation::Read {
                 let remedy = match self.is_configured {
                     true => format!("Run: kafka-features.sh upgrade --feature {}", highest(self.feature)),
@@ -78,7 +80,7 @@ impl ModernGroups {
                 };
                 warn_once!(
                     self.warnings,
-                    "A client asks for a group protocol that is switched off. {remedy}"
+                    "A client requested a group protocol that is disabled. {remedy}"
                 );
             }
             return Err(ErrorCode::UNSUPPORTED_VERSION);
@@ -86,7 +88,7 @@ impl ModernGroups {
         ctx.check(operation, Resource::group(id))
     }
 
-    /// Asks the coordinators about each distinct group. As in Kafka, refused groups come first.
+    /// Queries the coordinator of each distinct group. As in Kafka, rejected groups come first in the result.
     pub(crate) fn describe<Q, T>(
         &self,
         ctx: &RequestContext,
@@ -107,12 +109,12 @@ impl ModernGroups {
     }
 }
 
-/// True if the cluster has share groups switched on.
+/// True if share groups are enabled in the cluster.
 pub(crate) fn serves_share_groups(image: &Image) -> bool {
     image.feature_level(feature::SHARE_VERSION) >= 1
 }
 
-/// True if a member of a share group may have this id. Kafka allows 1 to 36 UTF-16 code partitions.
+/// True if this is a valid id for a share group member. Kafka allows 1 to 36 UTF-16 code units.
 pub(crate) fn is_share_member_id(id: &str) -> bool {
     !id.is_empty() && id.encode_utf16().nth(36).is_none()
 }
@@ -123,7 +125,8 @@ fn highest(feature: &str) -> String {
     format!("{feature}={}", range.map_or(1, |range| range.max))
 }
 
-/// Returns the refused groups, and the others. Drops repeated ids, which could cause a huge response.
+/// Splits the ids into rejected groups and groups to query. Drops duplicates, which could cause a huge
+/// response.
 fn sort_out<T>(
     ids: &[GroupId],
     check: impl Fn(&str) -> Result<(), ErrorCode>,
@@ -162,12 +165,13 @@ macro_rules! member_heartbeat {
 }
 pub(crate) use member_heartbeat;
 
-/// Joins the errors of the shard with those of the group. The shard's errors have no text.
+/// Merges the shard's error, which has no message, with the group's error.
 pub(crate) fn flatten<T>(outcome: Outcome<Result<T, ApiError>>) -> Result<T, ApiError> {
     outcome?
 }
 
-/// True if the client may describe all the topics. Asks once per distinct topic, until the first denial.
+/// True if the client may describe all the topics. Calls the authorizer once per distinct topic, and stops at
+/// the first denial.
 pub(crate) fn may_describe<'a>(ctx: &RequestContext, mut topics: impl Iterator<Item = &'a str>) -> bool {
     if ctx.authorizer.is_none() {
         return true;

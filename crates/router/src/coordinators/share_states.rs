@@ -1,7 +1,7 @@
 //! Serves the five APIs of the share coordinator. Only brokers send these requests.
 //!
-//! Each partition of a request is a question to its own shard. All questions are submitted before the first
-//! answer is awaited.
+//! Each partition of a request is submitted separately to the coordinator shard that owns it. All partitions
+//! are submitted before the first result is awaited.
 
 use std::{collections::BTreeMap, marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
@@ -23,10 +23,10 @@ use crate::{
     work::FEW_ENTRIES,
 };
 
-/// The answer to the questions of the API `A`.
+/// The result of API `A` for one partition.
 pub(crate) type Answer<A> = Result<<<A as StateApi>::Question as Question>::Value, ApiError>;
 
-/// The partitions of a request, as they came.
+/// The partitions of a request, in their original order.
 pub(crate) struct Entries<E> {
     pub(crate) group: StrBytes,
     pub(crate) partitions: Vec<(TopicPartitionId, E)>,
@@ -48,11 +48,11 @@ pub(crate) trait StateMessages: 'static {
     /// Returns a result with only this error.
     fn failure(error: &ApiError) -> Self::Result;
 
-    /// Numbers the results, and returns them as a response.
+    /// Builds the response, filling in the partition index of each result.
     fn response(topics: BTreeMap<TopicId, BTreeMap<i32, Self::Result>>) -> Self::Response;
 }
 
-/// Implements [`StateMessages`]. The messages of the five APIs have the same outline.
+/// Implements [`StateMessages`]. The messages of the five APIs have the same structure.
 macro_rules! state_messages {
     ($api:ident: $request:ty, $entry:ty => $response:ty, $topic:ty, $result:ty) => {
         impl $crate::coordinators::share_states::StateMessages for $api {
@@ -99,16 +99,16 @@ pub(crate) use state_messages;
 pub(crate) trait StateApi: StateMessages {
     type Question: Question;
     const VERSIONS: RangeInclusive<i16>;
-    /// Begins the message of an error of the log or the shard.
+    /// Prefix of the message for an error of the log or the shard.
     const FAILURE: &'static str;
     /// True if a topic without partitions makes Kafka ignore the whole request.
     const REFUSES_EMPTY_TOPICS: bool = true;
-    /// True if the answer grows with the stored state.
+    /// True if the size of the response grows with the stored state.
     const RETURNS_BATCHES: bool = false;
 
     fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Question, ApiError>;
 
-    /// Returns the result of a successful answer.
+    /// Converts a successful result into a partition of the response.
     fn success(_value: <Self::Question as Question>::Value) -> Self::Result {
         Self::Result::default()
     }
@@ -150,7 +150,8 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
         if group.is_empty() || (has_empty_topic && A::REFUSES_EMPTY_TOPICS) {
             return Reply::Now(Default::default());
         }
-        // Kafka's leaders may send several writes for a partition. Of other questions, the last one counts.
+        // Kafka's leaders may send several writes for one partition. In all other APIs, only the last entry
+        // for a partition is used.
         if !<A::Question as Question>::IS_WRITE {
             let mut distinct: BTreeMap<TopicPartitionId, A::Entry> = BTreeMap::new();
             distinct.extend(partitions);
@@ -181,7 +182,7 @@ fn explained<A: StateApi>(outcome: Outcome<Answer<A>>) -> Answer<A> {
     })
 }
 
-/// Returns a response with one result per partition. Of several answers, an error counts.
+/// Returns a response with one result per partition. If a partition has several results, an error wins.
 fn response<A: StateApi>(answers: impl Iterator<Item = (TopicPartitionId, Answer<A>)>) -> A::Response {
     let mut topics: BTreeMap<TopicId, BTreeMap<i32, A::Result>> = BTreeMap::new();
     for (TopicPartitionId { topic, partition }, answer) in answers {

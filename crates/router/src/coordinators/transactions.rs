@@ -19,10 +19,11 @@ pub(crate) fn producer(
     Producer { transactional_id: shared(id), producer_id: producer_id.0, producer_epoch }
 }
 
-/// Asks a transaction's coordinator about the partitions that the transaction writes to for the first time.
-/// `adds` is true if the coordinator adds them. Otherwise the client must have added them.
+/// Has the transaction coordinator add or verify the partitions that a transaction writes to for the first
+/// time. If `adds` is true, the coordinator adds them. Otherwise the client must already have added them.
 ///
-/// A verification in the result permits the first batch. Keep the verification until that batch is appended.
+/// Each verification in the result permits the first batch to its partition, and must be kept until that
+/// batch is appended.
 pub(crate) async fn join(
     coordinators: &Coordinators<Transactions>,
     producer: Producer,

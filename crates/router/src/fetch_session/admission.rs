@@ -1,4 +1,4 @@
-//! Creates sessions, and removes others when slots or memory are used up.
+//! Creates fetch sessions, evicting others if the slots or the memory are exhausted.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use tracing::warn;
 
 use super::{Entry, FetchSessions, MAX_SESSION_BYTES, News, SessionRequest, Wanted};
 
-/// Age in milliseconds at which a session may be replaced by a larger one. After this time without a request,
-/// any session may replace it.
+/// Age in milliseconds at which a session may be evicted by a larger one. A session that has been idle this
+/// long may be evicted by any session.
 pub(super) const EVICTION_MS: i64 = 120_000;
-/// Minimum time in milliseconds between two warnings. A client without a session asks for one in each
-/// request.
+/// Minimum time in milliseconds between two warnings, because a client without a session asks for one in
+/// every request.
 const WARNING_MS: i64 = 60_000;
 
 /// State that only new sessions need.
@@ -48,7 +48,8 @@ impl Admission {
 }
 
 impl FetchSessions {
-    /// Creates a session from a full request and its results. Returns the session id; 0 if there is no room.
+    /// Creates a session from a full fetch request and its results. Returns the session id, or 0 if there is
+    /// no slot or memory for it.
     pub(crate) fn create(
         &self,
         request: &SessionRequest,
@@ -64,7 +65,7 @@ impl FetchSessions {
         entry.id
     }
 
-    /// Adds an empty session with the memory for these partitions.
+    /// Adds an empty session, and reserves the memory for these partitions.
     fn admit(&self, request: &SessionRequest, wanted: &[Wanted]) -> Option<Arc<Entry>> {
         let bytes = wanted.iter().map(|one| one.key.bytes()).sum();
         let mut admission = lock(&self.admission);
@@ -100,8 +101,8 @@ impl FetchSessions {
         };
         warn!(
             "Client {client_id:?} of {} at {} gets no fetch session, because its {partitions} partitions need {bytes} \
-             bytes. Sessions use {} of {} bytes. The client now names all partitions in each request. Give it fewer \
-             partitions{remedy}",
+             bytes. Sessions use {} of {} bytes. The client has to list all partitions in each request. \
+             Assign it fewer partitions{remedy}",
             client.principal,
             client.host,
             self.bytes(),
@@ -109,9 +110,9 @@ impl FetchSessions {
         );
     }
 
-    /// Makes room for a session of `size` partitions by Kafka's rules. Removes the longest idle session, if
-    /// it was idle long enough. Otherwise removes a smaller session that is old enough, those of consumers
-    /// first.
+    /// Frees a slot for a session of `size` partitions, following Kafka's rules. Evicts the least recently
+    /// used session if it has been idle long enough, and otherwise a smaller session that is old enough,
+    /// preferring those of consumers.
     fn free_slot(&self, request: &SessionRequest, size: usize) -> bool {
         let SessionRequest { follower, now, .. } = *request;
         let table = self.table.read();
@@ -129,8 +130,8 @@ impl FetchSessions {
         victim.inspect(|victim| self.evict(victim)).is_some()
     }
 
-    /// Removes idle sessions until a new one of this size fits, the largest first. A follower also removes
-    /// those of consumers. Returns false if that is not enough.
+    /// Evicts idle sessions, largest first, until a new one of this size fits. A follower may also evict
+    /// active consumer sessions. Returns false if that is not enough.
     fn free_memory(&self, request: &SessionRequest, bytes: usize) -> bool {
         if bytes > MAX_SESSION_BYTES.min(self.limits.bytes) {
             return false;

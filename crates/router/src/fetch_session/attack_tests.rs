@@ -11,7 +11,7 @@ use crate::topics::topic_key::TopicKey;
 
 const NOTHING: News =
     News { bytes: 0, high_watermark: 0, log_start: 0, exceptional: false, error: false, settled: false };
-/// Length of a name with which a partition needs 32 KiB. So few partitions reach the limits.
+/// Length of a topic name with which a partition needs 32 KiB, so that a few partitions reach the limits.
 const LONG: usize = (32 << 10) - PARTITION_BYTES;
 /// Number of such partitions in the largest session.
 const MOST: i32 = (MAX_SESSION_BYTES >> 15) as i32;

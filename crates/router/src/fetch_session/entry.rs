@@ -1,4 +1,4 @@
-//! A session behind its lock, and the steps of a request that has begun in it.
+//! A session in the session table, and the handle through which an incremental request accesses it.
 
 use std::sync::{
     Arc,
@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{News, Owner, PartitionKey, SessionRequest, Wanted, Watched, session::Session};
 
-/// A session, with the facts that an eviction reads without the session's lock.
+/// A session, together with the fields that eviction reads without taking the session's lock.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) id: i32,
@@ -42,7 +42,7 @@ impl Entry {
         }
     }
 
-    /// Locks the session. A request that reads many partitions holds the lock for long.
+    /// Locks the session. A request that reads many partitions may hold the lock for a long time.
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<Session>> {
         lock(&self.session)
     }

@@ -1,4 +1,4 @@
-//! Facts that the Fetch handler and the sessions exchange.
+//! The types that the Fetch handler and the fetch sessions exchange.
 
 use std::{
     net::IpAddr,
@@ -33,7 +33,8 @@ impl PartitionKey {
     }
 }
 
-/// The client of a session, as ACLs distinguish clients. For all others, the session does not exist.
+/// The client that owns a session, identified as ACLs identify it. To any other client, the session does not
+/// exist.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     /// Identity of the client.
@@ -43,7 +44,7 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// True for the same client. It may change between a password and a delegation token.
+    /// True for the same client, even if it has switched between a password and a delegation token.
     pub(super) fn is(&self, other: &Self) -> bool {
         self.host == other.host && self.principal.as_str() == other.principal.as_str()
     }
@@ -78,28 +79,28 @@ pub(crate) struct News {
     /// True for an error, a diverging epoch or a preferred replica. Such a partition is always in the
     /// response.
     pub(crate) exceptional: bool,
-    /// True for an error. Each response repeats the error. When the error is over, the partition is sent once
-    /// more.
+    /// True for an error. Every response repeats the error, and the partition is sent once more after the
+    /// error has cleared.
     pub(crate) error: bool,
     /// True if reading the partition again returns nothing new until it changes.
     pub(crate) settled: bool,
 }
 
-/// The facts of a request that sessions need.
+/// The fields of a Fetch request that sessions need.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionRequest {
     /// Session id; 0 for none.
     pub(crate) id: i32,
-    /// Session epoch: -1 ends the session, 0 starts one. Other values count the requests.
+    /// Session epoch: -1 ends the session, 0 starts one, and other values are the request's sequence number.
     pub(crate) epoch: i32,
     /// True if the request names topics by id.
     pub(crate) uses_ids: bool,
-    /// True for a follower with the permission `ClusterAction`. Sessions of consumers never replace its
-    /// sessions.
+    /// True for a follower with the `ClusterAction` permission. Its sessions take priority over those of
+    /// consumers in eviction.
     pub(crate) follower: bool,
     /// The sender.
     pub(crate) client: Owner,
-    /// Start of the client id, for the log. Empty unless the request starts a session.
+    /// The client id, truncated for logging. Empty unless the request starts a session.
     pub(crate) client_id: String,
     /// Arrival of the request.
     pub(crate) now: Millis,
@@ -107,16 +108,18 @@ pub(crate) struct SessionRequest {
     pub(crate) conditions: Conditions,
 }
 
-/// Everything that the result of a read depends on, beside the partition's [`Wanted`] and its replica's view.
+/// Everything that the result of a read depends on, apart from the partition's [`Wanted`] and its replica's
+/// view.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Conditions {
     /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation).
     pub(crate) generation: u64,
-    /// The ACLs that decide about the request.
+    /// The ACLs that the request is authorized against.
     pub(crate) acls: Acls,
     /// The kind of reader.
     pub(crate) reader: ReadAs,
-    /// Hash of the request's other fields that apply to all partitions. The rack may have 32 kB.
+    /// Hash of the request's other fields that apply to all partitions. They are hashed because the rack can
+    /// be 32 kB long.
     pub(crate) fields: u64,
 }
 
@@ -126,7 +129,8 @@ impl Conditions {
     }
 }
 
-/// Identifies a set of ACLs without keeping them in memory. Each change of ACLs makes a new authorizer.
+/// Identifies a set of ACLs without keeping it in memory. Comparing pointers is enough, because every change
+/// to the ACLs creates a new authorizer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acls(Weak<Authorizer>);
 
@@ -143,7 +147,7 @@ impl PartialEq for Acls {
     }
 }
 
-/// Changes of the partitions in a session, for a request that reads and waits.
+/// Lets a request wait for changes to the partitions of its session.
 #[derive(Clone, Debug)]
 pub(crate) struct Watched {
     /// The changes that replicas report.
@@ -154,7 +158,7 @@ pub(crate) struct Watched {
     pub(crate) slots: Vec<usize>,
 }
 
-/// The way to serve a request.
+/// Tells the handler how to serve a request.
 #[derive(Debug)]
 pub(crate) struct Begun {
     /// Which partitions the response contains.
@@ -170,9 +174,9 @@ pub(crate) struct Begun {
 pub(crate) enum Mode {
     /// All partitions, no session.
     Sessionless,
-    /// All partitions, and a new session if there is room.
+    /// All partitions, and a new session if there is capacity for one.
     Full,
-    /// Only partitions with news.
+    /// Only the partitions with new records, new offsets or errors.
     Incremental(SessionRef),
 }
 

@@ -1,4 +1,5 @@
-//! One session: its partitions, their order, and the offsets that its client knows.
+//! The state of one fetch session: its partitions, the order in which they are read, and the offsets that the
+//! client was last sent.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -13,7 +14,7 @@ use super::{
     Conditions, INITIAL_EPOCH, News, PartitionKey, SessionRequest, Wanted, Watched, request::PARTITION_BYTES,
 };
 
-/// A partition in a session, with the offsets that its client knows.
+/// A partition in a session, with the offsets that the client was last sent.
 #[derive(Debug)]
 struct Cached {
     wanted: Wanted,
@@ -21,7 +22,7 @@ struct Cached {
     topic_name: Option<Arc<str>>,
     high_watermark: Offset,
     log_start: Offset,
-    /// Place in the reading order. A partition with records moves to the end.
+    /// Position in the read order. A partition that returns records moves to the end.
     turn: u64,
 }
 
@@ -35,8 +36,8 @@ impl Cached {
             || news.log_start != self.log_start;
         // After an error, the next result is always sent.
         self.high_watermark = if news.error { -1 } else { news.high_watermark };
-        // Kafka's follower ignores the log start beside a diverging epoch. It may need that offset to join
-        // the in-sync set (docs/adr/0024).
+        // A Kafka follower ignores the log start offset in a response with a diverging epoch, but may need it
+        // to join the ISR, so it is sent again (docs/adr/0024).
         let is_missed = news.exceptional && (0..news.log_start).contains(&self.wanted.log_start);
         self.log_start = if is_missed { -1 } else { news.log_start };
         is_sent
@@ -54,7 +55,7 @@ pub(super) struct Session {
     by_key: HashMap<PartitionKey, usize>,
     /// Length of the topic names of all partitions.
     name_bytes: usize,
-    /// Slots of the partitions that may have news, by their turn.
+    /// Slots of the partitions that may have something new, keyed by their position in the read order.
     unread: BTreeMap<u64, usize>,
     next_turn: u64,
     changes: Arc<Changes>,
@@ -89,7 +90,8 @@ impl Session {
         self.by_key.len()
     }
 
-    /// Returns the approximate memory in bytes. Forgotten partitions leave their slots behind.
+    /// Returns the approximate memory in bytes, including the free slots that forgotten partitions leave
+    /// behind.
     pub(super) fn bytes(&self) -> usize {
         self.slots.len() * PARTITION_BYTES + self.name_bytes
     }
@@ -128,7 +130,7 @@ impl Session {
         if cached.topic_name.is_none() {
             cached.topic_name = image.topic_by_id(wanted.key.topic_id).map(|topic| Arc::clone(&topic.name));
         }
-        // The old key shares its name with the key in `by_key`.
+        // Keep the old key, because it shares the allocation of its topic name with the key in `by_key`.
         std::mem::swap(&mut cached.wanted.key, &mut wanted.key);
         cached.wanted = wanted;
         self.unread.insert(cached.turn, slot);
@@ -163,8 +165,9 @@ impl Session {
         }
     }
 
-    /// True if the request must read all partitions. A leader takes each read as a follower's sign of life,
-    /// so the partitions of a follower are also read every `every_ms`.
+    /// True if the request must read all partitions. This is the case when the conditions have changed, and
+    /// for a follower also every `every_ms`, because the leader treats each read as a sign that the follower
+    /// is alive.
     fn must_read_all(&self, request: &SessionRequest, every_ms: i64) -> bool {
         self.last_full_read.as_ref().is_none_or(|(conditions, at)| {
             *conditions != request.conditions
@@ -172,7 +175,7 @@ impl Session {
         })
     }
 
-    /// Returns about how many partitions the request reads, beside those that it names.
+    /// Estimates how many partitions the request will read in addition to those that it lists.
     pub(super) fn next_reads(&self, request: &SessionRequest, every_ms: i64) -> usize {
         match self.must_read_all(request, every_ms) {
             true => self.size(),
@@ -180,7 +183,8 @@ impl Session {
         }
     }
 
-    /// Counts a request. Returns the epoch of the next one.
+    /// Advances the session epoch, marking all partitions as unread if a full read is due. Returns the epoch
+    /// of the next request.
     pub(super) fn advance(&mut self, request: &SessionRequest, every_ms: i64) -> i32 {
         if self.must_read_all(request, every_ms) {
             let is_follower = request.conditions.is_follower();
@@ -205,8 +209,8 @@ impl Session {
         (wanted.collect(), Watched { changes: Arc::clone(&self.changes), mark, slots })
     }
 
-    /// True if the response must contain the partition. A settled partition is not read again before it
-    /// changes.
+    /// Records the result of a read, and returns true if the response must contain the partition. A settled
+    /// partition is not read again until it changes.
     pub(super) fn answer(&mut self, key: &PartitionKey, news: &News) -> bool {
         let Some(&slot) = self.by_key.get(key) else { return true };
         let cached = self.slots[slot].as_mut().expect("a key has a partition");

@@ -23,8 +23,8 @@ impl QuorumLeader {
         (status.leader.unwrap_or(NO_LEADER), status.epoch)
     }
 
-    /// Returns a controller's address on a listener. Before the controller has registered, the list of voters
-    /// has the address.
+    /// Returns a controller's address on a listener. Falls back to the voter set if the controller has not
+    /// registered yet.
     pub(crate) fn endpoint(&self, leader: NodeId, listener: &str) -> Option<LeaderEndpoint> {
         let image = self.image.load();
         let registered = image.controllers.get(&leader).and_then(|controller| {

@@ -85,7 +85,7 @@ pub(crate) fn endpoint(name: &StrBytes, host: &StrBytes, port: u16) -> VoterEndp
 pub(crate) fn error_for_client(changed: Result<(), ApiError>) -> (i16, Option<StrBytes>) {
     match changed {
         Ok(()) => (ErrorCode::NONE.0, None),
-        // The sender tries another node. Kafka sends no text with this code.
+        // The sender will try another node. Kafka sends an empty message with this code.
         Err(error) if is_not_controller(error.code.0) => (error.code.0, Some(StrBytes::default())),
         Err(error) => (error.code.0, error.message.map(|text| StrBytes::from_string(text.into_owned()))),
     }

@@ -1,4 +1,5 @@
-//! The responses of ShareFetch and ShareAcknowledge. The first one is the second one with records.
+//! The responses of ShareFetch and ShareAcknowledge. They share one type, because the former is essentially
+//! the latter plus records.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ pub(crate) struct PartitionReply {
     pub(crate) delivered: Delivered,
     /// The error of the acknowledgements.
     pub(crate) refusal: Option<ApiError>,
-    /// Set with an error that says that another broker leads. Otherwise zeros, as Kafka sends them.
+    /// The current leader and its epoch if the error is NOT_LEADER_OR_FOLLOWER. Otherwise zeros, as in Kafka.
     leader: (NodeId, LeaderEpoch),
 }
 

@@ -1,4 +1,5 @@
-//! The ends of logs, from their leaders. The lag of share groups (KIP-1226) and restored positions need them.
+//! Looks up the start offset or high watermark of partitions at their leaders. This is needed for the lag of
+//! share groups (KIP-1226) and for restored consumer offsets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,21 +24,21 @@ pub(crate) enum Side {
 /// The offset of each partition, or the reason why it is unknown.
 pub(crate) type Ends = BTreeMap<TopicPartitionId, Result<Offset, ErrorCode>>;
 
-/// Asks this broker's replicas, or sends ListOffsets to other brokers.
+/// Reads offsets from this broker's replicas, or sends ListOffsets to other brokers.
 pub(crate) struct LogEnds {
     replicas: Arc<ReplicaManager>,
     client: Client,
 }
 
 impl LogEnds {
-    /// The first request to a broker opens the connection.
+    /// Does not connect yet. The first request to a broker opens the connection.
     pub(crate) fn new(services: &Services) -> Self {
         let listener = &services.config.listeners.to_brokers;
         let client = broker_client(services.replicas.clone(), services.peers.clone(), listener);
         Self { replicas: services.replicas.clone(), client }
     }
 
-    /// Returns an entry for each partition. Each other leader gets one request, which is not repeated.
+    /// Returns an entry for each partition. Each remote leader gets one request, which is not retried.
     pub(crate) async fn of(&self, image: &Image, partitions: BTreeSet<TopicPartitionId>, side: Side) -> Ends {
         let (query, spec) = match side {
             Side::Start => (OffsetQuery::Earliest, Spec::EARLIEST),

@@ -16,7 +16,8 @@ use ottla_types::MAX_TOPIC_NAME;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicKey {
     name: TopicName,
-    /// Stands for a name that is too long. The hash has a secret key, so clients cannot cause collisions.
+    /// Is hashed and compared instead of a name that is too long to be valid. The hash is keyed with a
+    /// secret, so clients cannot cause collisions.
     hash: Option<u64>,
 }
 

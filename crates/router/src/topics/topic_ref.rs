@@ -36,8 +36,8 @@ impl<'a> TopicRef<'a> {
     /// Checks that the client may do the operation on the topic.
     ///
     /// # Errors
-    /// `TOPIC_AUTHORIZATION_FAILED`, or `UNKNOWN_TOPIC_ID` for an unknown id. A later image may have the
-    /// topic of such an id. So do not look the id up again without a new check.
+    /// `TOPIC_AUTHORIZATION_FAILED`, or `UNKNOWN_TOPIC_ID` for an unknown id. A later image may contain a
+    /// topic with that id, so do not look it up again without authorizing it again.
     pub(crate) fn check(
         self,
         ctx: &RequestContext,
@@ -47,7 +47,8 @@ impl<'a> TopicRef<'a> {
         self.check_uses(ctx, operation, image, 1)
     }
 
-    /// Checks like [`check`](Self::check), for several partitions at once. The log has their number.
+    /// Like [`check`](Self::check), for several partitions at once. `uses` is their number, for the
+    /// authorizer log.
     pub(crate) fn check_uses(
         self,
         ctx: &RequestContext,
@@ -87,8 +88,8 @@ pub(crate) fn take_refused<T, E>(topics: &mut Vec<T>, check: impl Fn(&T) -> Resu
     refused.into_iter().zip(errors).collect()
 }
 
-/// Returns the error for a partition of `topic` that this broker does not have: another broker has it, or
-/// none.
+/// Returns the error for a partition of `topic` that this broker does not host, depending on whether the
+/// partition exists.
 pub(crate) fn absent(topic: &Topic, partition: i32) -> ErrorCode {
     match topic.partition(partition) {
         Some(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,

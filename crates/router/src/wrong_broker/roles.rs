@@ -1,4 +1,4 @@
-//! Finds the roles of other brokers that a response has refused.
+//! Determines from an error response which role of another broker the client was trying to reach.
 
 use std::any::Any;
 
@@ -15,15 +15,17 @@ use ottla_types::{
 use super::streak::Role;
 use crate::{api::fetch::FetchReply, share::ShareReply, topics::topic_ref::TopicRef};
 
-/// Returns the role that `NOT_COORDINATOR` refuses.
+/// Returns the role for a `NOT_COORDINATOR` error. It changes with every leader election in a coordinator's
+/// topic.
 pub(super) fn coordinator(image: &Image) -> Role {
     let topics = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].map(|name| image.topic(name));
     let partitions = topics.into_iter().flatten().flat_map(|topic| &topic.partitions);
     Role::Coordinator { elections: partitions.map(|partition| i64::from(partition.leader_epoch)).sum() }
 }
 
-/// Returns a role for each refused partition that another broker leads. A new connection would not help a
-/// partition without a leader, or one that the broker `own` leads but does not serve yet.
+/// Returns a role for each rejected partition that another broker leads. Partitions without a leader, and
+/// those that this broker (`own`) leads but does not serve yet, are skipped, because a new connection would
+/// not help.
 pub(super) fn other_leaders(response: &dyn Any, image: &Image, own: NodeId) -> Vec<Role> {
     let mut roles = Vec::new();
     visit_partitions(response, &mut |topic, partition, code| {

@@ -1,15 +1,17 @@
-//! Decides when the refusals on a connection are lasting.
+//! Decides whether a connection's NOT_LEADER_OR_FOLLOWER or NOT_COORDINATOR errors are persistent, as opposed
+//! to the transient ones around an election.
 
 use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
 
-/// Time in milliseconds after which the refusals for one role are lasting. A cut-off broker can misdirect
-/// clients for a session timeout, so this time is longer.
+/// Time in milliseconds after which the errors for one role count as persistent. It is longer than a session
+/// timeout, because an isolated broker can misdirect clients for that long.
 const LASTING_MS: i64 = 15_000;
-/// Longest time in milliseconds between two refusals of a streak. Clients retry at least with each heartbeat,
-/// by default after 5 s.
+/// Maximum time in milliseconds between two errors of a streak. Clients retry at least once per heartbeat,
+/// which is every 5 s by default.
 const MAX_GAP_MS: i64 = 7_000;
 
-/// A role of another broker. Each election makes a new role, so a series of elections is no streak.
+/// The role of another broker that a client is trying to reach. Each election creates a new role, so a series
+/// of elections does not form a streak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Leader(TopicPartitionId, LeaderEpoch),
@@ -19,7 +21,8 @@ pub(super) enum Role {
     },
 }
 
-/// The repeated refusals for one role. Successes do not count, because any broker serves some requests.
+/// A run of errors for one role. Successful responses do not end it, because some requests succeed on any
+/// broker.
 #[derive(Debug, Default)]
 pub(super) struct Streak {
     role: Option<Role>,
@@ -28,7 +31,7 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// Counts a response that refuses these roles. True if the refusals are lasting.
+    /// Records a response with errors for these roles. Returns true if the errors have become persistent.
     pub(super) fn refused(&mut self, roles: &[Role], now: Millis) -> bool {
         match self.role {
             Some(role) if now.since(self.latest) <= MAX_GAP_MS => {
@@ -46,7 +49,8 @@ impl Streak {
 mod tests {
     use super::*;
 
-    /// Returns the second at which refusals become lasting. `refused` numbers the roles of each second.
+    /// Returns the second at which the errors become persistent. `refused` returns the roles of each second,
+    /// as numbers.
     fn lasting_at(refused: impl Fn(i64) -> Vec<i64>) -> Option<i64> {
         let mut streak = Streak::default();
         (0..100).find(|second| {

@@ -17,7 +17,8 @@ use crate::{
     name::weight,
 };
 
-/// The steps that count for a pair of named types, or for a sentence. Both allocate memory.
+/// Steps that are charged for each pair of named types and each reported problem, because both allocate
+/// memory.
 const ALLOCATION_STEPS: usize = 20;
 
 /// Returns the problems and warnings of reading the writer's data.
@@ -38,7 +39,8 @@ pub(crate) fn compare(reader: &Model, writer: &Model) -> Comparison {
     comparer.found
 }
 
-/// True if the reader can read the data. With `false`, there is at least one problem. An error is a limit.
+/// True if the reader can read the data. With `false`, at least one problem has been recorded. An error means
+/// that a limit was exceeded.
 type Verdict = Result<bool, Invalid>;
 
 struct Comparer<'a> {
@@ -46,9 +48,10 @@ struct Comparer<'a> {
     writer: &'a Model,
     steps: Steps,
     depth: usize,
-    /// The reader's fields around the current place.
+    /// The path of reader's fields that leads to the current type.
     path: Vec<&'a str>,
-    /// Pairs of named types. A pair counts as compatible while it is compared, which ends a recursion.
+    /// Results for pairs of named types. A pair counts as compatible while it is being compared, so that
+    /// recursive types terminate.
     verdicts: HashMap<(Id, Id), bool>,
     found: Comparison,
 }
@@ -108,13 +111,14 @@ impl<'a> Comparer<'a> {
         ))
     }
 
-    /// True if the kinds and names fit. The namespace counts only in an alias.
+    /// True if the kinds and names match. Namespaces are ignored, except when matching an alias.
     fn corresponds(&mut self, ours: &Type, theirs: &Type) -> Verdict {
         let (Some(named), Some(old)) = (&ours.named, theirs.name()) else {
             return Ok(is_same_kind(ours, theirs) || is_promotion(&theirs.kind, &ours.kind));
         };
         self.steps.take((old.full().len() / 256 + 1) * (named.aliases.len() + 1) - 1)?;
-        // Java never finds an alias without a namespace on a type that has one.
+        // In Java, an alias without a namespace never matches if it is declared on a type that has a
+        // namespace.
         let can_be_alias = !old.space().is_empty() || named.name.space().is_empty();
         let has_name = named.name.simple() == old.simple() || (can_be_alias && named.aliases.contains(old));
         Ok(has_name && is_same_kind(ours, theirs))
@@ -129,7 +133,7 @@ impl<'a> Comparer<'a> {
         match self.verdicts.get(&(reader, writer)) {
             Some(true) => Ok(true),
             Some(false) => self.problem(format_args!(
-                "The type {name} of the reader's schema cannot read its form in the writer's schema."
+                "The type {name} of the reader's schema cannot read its counterpart in the writer's schema."
             )),
             None => {
                 self.steps.take(ALLOCATION_STEPS)?;
@@ -194,7 +198,7 @@ impl<'a> Comparer<'a> {
                 (None, _) if let Some(default) = &field.default => {
                     if default.has_unknown_symbol {
                         self.warn(format_args!(
-                            "The default of the reader's schema is no symbol of its enum, \
+                            "The default of the reader's schema is not a symbol of its enum, \
                              so Java's readers fail on the writer's data."
                         ));
                     }

@@ -14,19 +14,21 @@ use crate::{
 /// Checks defaults against the types that are known so far.
 pub(crate) struct Fitting<'a> {
     pub(crate) model: &'a Model,
-    /// The full names of the records around the field. Java refuses a default with a value of one.
+    /// The full names of the records that enclose the field. Java rejects a default that contains a value of
+    /// one of them.
     pub(crate) open_records: &'a [String],
     pub(crate) steps: &'a mut Steps,
-    /// True once an enum has got a text that is none of its symbols.
+    /// True once the default has given an enum a string that is not one of its symbols.
     pub(crate) has_unknown_symbol: bool,
 }
 
 impl Fitting<'_> {
-    /// Returns the default for a field of the type `of`. As in Java, any branch of a union may take it.
+    /// Checks and returns the default of a field of the type `of`. As in Java, it may match any branch of a
+    /// union.
     pub(crate) fn default(&mut self, of: Id, value: &Json) -> Result<DefaultValue, Fault> {
         let mut stored = text::reprinted(value);
         let fitted = match (&self.model[of].kind, &stored) {
-            // Only the field itself can have a number in a string, such as "NaN".
+            // Only the field's top-level value may be a number in a string, such as "NaN".
             (kind @ (Kind::Float | Kind::Double), Json::String(digits)) => {
                 text::number_in(digits).map(|number| {
                     stored = text::double(number);
@@ -37,13 +39,14 @@ impl Fitting<'_> {
         };
         let Some(mut normalized) = fitted else {
             let label = self.model[of].label();
-            refuse!("The default {:.100} is no value of the type `{label:.200}`.", value.to_string());
+            refuse!("The default {:.100} is not a value of the type `{label:.200}`.", value.to_string());
         };
         text::sort_keys(&mut normalized);
         Ok(DefaultValue { stored, normalized, has_unknown_symbol: self.has_unknown_symbol })
     }
 
-    /// Returns the value with floating point numbers where the type has them. `None` if it does not fit.
+    /// Checks a value against a type, and converts its numbers to floating point where the type requires
+    /// that. Returns `None` if the value does not match.
     ///
     /// The depth of the value limits the recursion.
     fn fit(&mut self, of: Id, value: &Json) -> Result<Option<Json>, Fault> {
@@ -80,7 +83,8 @@ impl Fitting<'_> {
                 }
                 return match self.model.names.get(name) {
                     Some(defined) => self.fit(*defined, value),
-                    // The stored text has the definition first. Parsing that text checks the value.
+                    // The type is defined later. In the stored text its definition comes first, so the value
+                    // is checked when that text is parsed.
                     None => self.untyped(value).map(Some),
                 };
             }
@@ -101,7 +105,8 @@ impl Fitting<'_> {
         self.members(members, &|key| by_name.get(key).map(|field| field.of))
     }
 
-    /// Fits each member to its type. Java allows members without a type in the default of a record.
+    /// Checks each member against its type. Java allows a record's default to have members that are not
+    /// fields, and so have no type.
     fn members(
         &mut self,
         members: &[(String, Json)],

@@ -1,4 +1,4 @@
-//! Writes the payload for a value in Avro's JSON encoding.
+//! Converts a value from Avro's JSON encoding to its binary encoding.
 
 use std::collections::HashMap;
 
@@ -14,17 +14,18 @@ use crate::{
     text,
 };
 
-/// Returns the payload for a text.
+/// Returns the binary payload for a value in JSON.
 pub(crate) fn encode(model: &Model, json: &str) -> Result<Vec<u8>, Fault> {
     let mut encoder = Encoder { model, steps: Steps::new(MAX_STEPS), payload: Vec::new() };
     encoder.value(model.root, &Json::parse(json)?)?;
     Ok(encoder.payload)
 }
 
-/// The depth of the JSON limits the recursion of its methods.
+/// Writes a binary payload. The recursion of its methods is bounded by the depth of the JSON.
 struct Encoder<'a> {
     model: &'a Model,
-    /// Only searches for symbols and branches count. The size of the text limits all other work.
+    /// Only searches for symbols and branches are charged, because the size of the text bounds all other
+    /// work.
     steps: Steps,
     payload: Vec<u8>,
 }
@@ -55,7 +56,7 @@ impl Encoder<'_> {
                 self.payload.extend(not_finite(word).ok_or_else(misfit)?.to_le_bytes());
             }
             (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
-            // Confluent's deserializers expect no length if the whole schema is `bytes`.
+            // Confluent's deserializers expect no length prefix if the whole schema is `bytes`.
             (Kind::Bytes, Json::String(text)) if id == self.model.root => {
                 self.payload = latin1(text).ok_or_else(misfit)?;
             }
@@ -172,5 +173,5 @@ fn misfit(kind: &Kind, json: &Json) -> Fault {
         Kind::Enum { .. } => " Write one of its symbols as a string.".to_owned(),
         _ => String::new(),
     };
-    Fault::new(format_args!("{:.100} is no value of the type {}.{advice}", json.to_string(), kind.word()))
+    Fault::new(format_args!("{:.100} is not a value of the type {}.{advice}", json.to_string(), kind.word()))
 }

@@ -1,32 +1,33 @@
-//! An error that learns its field while it returns, so that success costs nothing.
+//! An error type that collects the path of its field as it propagates, so that the success path pays nothing
+//! for tracking it.
 
 use ottla_schema_format::Invalid;
 
-/// A broken rule. It is boxed, so that a result fits into a register.
+/// A violation of a rule. It is boxed, so that a result fits into a register.
 #[derive(Debug)]
 pub(crate) struct Fault(Box<Details>);
 
 #[derive(Debug)]
 struct Details {
     rule: String,
-    /// The names of the fields around the place, the innermost first.
+    /// The names of the enclosing fields, the innermost first.
     fields: Vec<String>,
 }
 
-/// Returns from the function with a [`Fault`]. Give hostile texts a maximum width, such as `{name:.200}`.
+/// Returns from the function with a [`Fault`]. Give untrusted text a maximum width, such as `{name:.200}`.
 macro_rules! refuse {
     ($($rule:tt)*) => { return Err($crate::fault::Fault::new(format_args!($($rule)*))) };
 }
 pub(crate) use refuse;
 
 impl Fault {
-    /// Returns a fault with these sentences.
+    /// Returns an error with this message.
     #[cold]
     pub(crate) fn new(rule: std::fmt::Arguments<'_>) -> Self {
         Self(Box::new(Details { rule: rule.to_string(), fields: Vec::new() }))
     }
 
-    /// Adds the next outer field.
+    /// Adds the next enclosing field to the path.
     #[cold]
     pub(crate) fn within(mut self, field: &str) -> Self {
         self.0.fields.push(format!("{field:.100}"));
@@ -48,7 +49,7 @@ impl From<Fault> for Invalid {
     }
 }
 
-/// Returns a rule after the path of its field. `fields` begins with the outermost one.
+/// Prefixes the message `rule` with the path of its field. `fields` begins with the outermost field.
 pub(crate) fn placed(fields: &[&str], rule: &str) -> String {
     let names: Vec<String> = fields.iter().map(|name| format!("{name:.100}")).collect();
     match names.as_slice() {

@@ -1,4 +1,5 @@
-//! Connects names with their definitions at the end of a text, and checks the rules that need them.
+//! Resolves names that were used before their definition, once a schema text is fully parsed, and checks the
+//! rules that need resolved names.
 
 use std::collections::HashSet;
 
@@ -11,7 +12,7 @@ use crate::{
     text,
 };
 
-/// Links and checks the types from `first` on, which are those of one text.
+/// Resolves and checks the types from index `first` on, which are those of one schema text.
 pub(crate) fn link(model: &mut Model, first: Id, steps: &mut Steps) -> Result<(), Fault> {
     let mut targets = Vec::new();
     for id in first..model.types.len() {
@@ -47,7 +48,8 @@ fn check(model: &Model, id: Id, steps: &mut Steps) -> Result<(), Fault> {
             }
         }
     }
-    // Java allows an equal definition. Two references often contain the same type.
+    // Java allows a repeated definition if it is equal, which is common because two references often contain
+    // the same type.
     if let Some(name) = model[id].name()
         && let earlier = model.names[name.full()]
         && earlier != id
@@ -62,9 +64,9 @@ fn check(model: &Model, id: Id, steps: &mut Steps) -> Result<(), Fault> {
 pub(crate) struct Pair<'a>(pub(crate) &'a Model, pub(crate) &'a Model);
 
 impl Pair<'_> {
-    /// True if Java calls two types equal. It ignores docs, aliases and the default of an enum.
+    /// True if Java considers two types equal. It ignores docs, aliases and the default of an enum.
     ///
-    /// Named types within them count by their names, because each name gets its own check.
+    /// Nested named types are compared only by name, because each name is checked separately.
     pub(crate) fn has_same_definition(&self, a: Id, b: Id) -> bool {
         let has_same_content = match (&self.0[a].kind, &self.1[b].kind) {
             (Kind::Fixed(a), Kind::Fixed(b)) => a == b,

@@ -67,7 +67,8 @@ pub(crate) enum Kind {
         fields: Vec<Field>,
         is_error: bool,
     },
-    /// A full name whose definition has not ended yet. After linking, no type refers to one.
+    /// A forward reference: a full name that is used before its definition is complete. After linking, no
+    /// type refers to one.
     Early(String),
 }
 
@@ -92,16 +93,17 @@ pub(crate) struct Field {
     pub(crate) properties: Members,
 }
 
-/// The default of a field, as each form prints it.
+/// The default of a field, in its stored and its normalized form.
 #[derive(Debug)]
 pub(crate) struct DefaultValue {
     pub(crate) stored: Json,
     pub(crate) normalized: Json,
-    /// True if it gives an enum a text that is none of its symbols. Java fails only when it needs the value.
+    /// True if it gives an enum a string that is not one of its symbols. Java only fails when it needs the
+    /// value.
     pub(crate) has_unknown_symbol: bool,
 }
 
-/// The part of a logical type that says what a number counts.
+/// The part of a logical type that determines the unit of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     /// The digits of a decimal after the point.
@@ -155,7 +157,7 @@ impl Kind {
         })
     }
 
-    /// Returns Avro's word for this kind. An error is a record.
+    /// Returns Avro's name for this kind. The type `error` counts as a record.
     pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Null => "null",

@@ -19,7 +19,8 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    /// Returns the name for a text within `space`. A text with a dot has its own namespace.
+    /// Parses a name that appears within the namespace `space`. A name that contains a dot has its own
+    /// namespace.
     pub(crate) fn new(text: &str, space: &str) -> Result<Self, Fault> {
         let (space, simple) = text.rsplit_once('.').unwrap_or((space, text));
         check_word(simple)?;
@@ -49,7 +50,7 @@ impl Name {
 }
 
 impl fmt::Display for Name {
-    /// Writes the name for a message, which leaves out the end of a very long one.
+    /// Writes the name for an error message, truncating a very long one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{:.200}`", self.full)
     }
@@ -60,13 +61,15 @@ pub(crate) fn check_word(word: &str) -> Result<(), Fault> {
     let begins_well = word.starts_with(|first: char| !first.is_ascii_digit());
     if !begins_well || !word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         refuse!(
-            "`{word:.200}` is no valid name. Use only A-Z, a-z, 0-9 and _, and do not begin with a digit."
+            "`{word:.200}` is not a valid name. Use only A-Z, a-z, 0-9 and _, and do not begin with a \
+             digit."
         );
     }
     Ok(())
 }
 
-/// Returns the steps that it takes to copy, hash or compare a name. One long namespace can be in many names.
+/// Returns the steps that are charged to copy, hash or compare a name. The length matters because one long
+/// namespace can be part of many names.
 pub(crate) fn weight(name: &str) -> usize {
     1 + name.len() / 16
 }

@@ -17,15 +17,15 @@ use crate::{
     text,
 };
 
-/// Keys that are no properties of a type. Java drops those that the type does not use.
+/// Reserved keys of a type, which are not custom properties. Java drops those that the type does not use.
 const TYPE_KEYS: &[&str] =
     &["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "items", "values", "size"];
-/// Keys that are no properties of a field.
+/// Reserved keys of a field, which are not custom properties.
 const FIELD_KEYS: &[&str] = &["name", "type", "doc", "default", "order", "aliases"];
 /// Maximum bytes of a fixed type, as in Java. A larger one is refused.
 const MAX_FIXED_BYTES: usize = i32::MAX as usize - 8;
 
-/// Parses a schema after its references.
+/// Parses the references of a schema, and then the schema itself.
 pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
     let mut parser =
         Parser { model: Model::default(), open_records: Vec::new(), steps: Steps::new(MAX_STEPS) };
@@ -39,7 +39,8 @@ pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, 
     Ok(parser.model)
 }
 
-/// The depth of the JSON limits the recursion of its methods. `space` is always the current namespace.
+/// Builds a [`Model`]. The recursion of its methods is bounded by the depth of the JSON, and their parameter
+/// `space` is always the current namespace.
 struct Parser {
     model: Model,
     /// The full names of the records around the current field.
@@ -81,11 +82,12 @@ impl Parser {
                 let kind = Kind::Union(branches.collect::<Result<_, _>>()?);
                 Ok(self.add(Type::plain(kind)))
             }
-            _ => refuse!("{:.100} is no type. Write a name, an object or an array.", json.to_string()),
+            _ => refuse!("{:.100} is not a type. Write a name, an object or an array.", json.to_string()),
         }
     }
 
-    /// Looks in the current namespace, then among types without one. Otherwise the definition must follow.
+    /// Looks up a name in the current namespace, and then among the types without a namespace. An unknown
+    /// name becomes a forward reference.
     fn by_name(&mut self, name: &str, space: &str) -> Result<Id, Fault> {
         if let Some(kind) = Kind::primitive(name) {
             return Ok(self.add(Type::plain(kind)));
@@ -220,7 +222,7 @@ fn enumeration(list: &[Json], default: Option<&str>) -> Result<Kind, Fault> {
     }
     match default {
         Some(symbol) if !seen.contains(symbol) => {
-            refuse!("The default `{symbol:.200}` is no symbol of its enum.")
+            refuse!("The default `{symbol:.200}` is not a symbol of its enum.")
         }
         _ => Ok(Kind::Enum { symbols, default: default.map(Into::into) }),
     }

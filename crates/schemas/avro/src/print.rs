@@ -1,4 +1,5 @@
-//! Prints a schema. The stored form is the text of Java's `Schema.toString`, because a GUID is its hash.
+//! Prints a schema. The stored form must equal the output of Java's `Schema.toString`, because a schema's
+//! GUID is a hash of that text.
 
 use std::collections::HashSet;
 
@@ -23,9 +24,11 @@ pub(crate) fn print(model: &Model, form: Form) -> Result<String, Invalid> {
     Ok(printer.any(model.root, "", 0)?.to_string())
 }
 
-/// Returns a schema if each form can be printed, and if its stored text parses to the same schema.
+/// Returns the model if it can be printed in every form, and if its stored text parses back to the same
+/// schema.
 ///
-/// Java moves a definition to the first use of its name, and shortens names. Both can spoil the text.
+/// The check is needed because Java moves a definition to the first use of its name, and shortens names,
+/// either of which can change the meaning of the text.
 pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
     let stored = print(&model, Form::Stored)?;
     if stored.len() > MAX_SCHEMA_BYTES {
@@ -53,11 +56,12 @@ pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>])
     }
 }
 
-/// In its methods, `space` is the current namespace, and `depth` counts the levels of JSON around the result.
+/// Converts a [`Model`] to JSON. In its methods, `space` is the current namespace, and `depth` is the number
+/// of JSON levels that enclose the result.
 struct Printer<'a> {
     model: &'a Model,
     is_normalizing: bool,
-    /// The full names that need no definition any more.
+    /// The full names that are already defined, and are therefore printed as a name only.
     known: HashSet<&'a str>,
 }
 

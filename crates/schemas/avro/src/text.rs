@@ -1,4 +1,5 @@
-//! Java's way with JSON: it skips comments, and prints each number from its value.
+//! Reproduces how Java handles JSON: it skips comments, and prints each number from its parsed value instead
+//! of its original text.
 
 use std::{borrow::Cow, fmt::LowerExp};
 
@@ -32,7 +33,8 @@ fn comment_len(text: &str) -> Option<usize> {
     Some(text.strip_prefix("/*")?.find("*/")? + "/**/".len())
 }
 
-/// Returns the length of the string at the start. Broken text counts whole, and the parser refuses it.
+/// Returns the length of the string literal at the start of `text`. For malformed text, returns the whole
+/// length and leaves it to the parser to reject it.
 fn string_len(text: &str) -> usize {
     let mut is_escaped = true;
     let is_end = |byte| {
@@ -44,7 +46,8 @@ fn string_len(text: &str) -> usize {
     end.map_or(text.len(), |at| at + 1)
 }
 
-/// Returns a value with the numbers that Java prints: `1.50` is `1.5`, and `1e3` is `1000.0`.
+/// Returns a value with its numbers formatted as Java prints them: `1.50` becomes `1.5`, and `1e3` becomes
+/// `1000.0`.
 pub(crate) fn reprinted(value: &Json) -> Json {
     match value {
         Json::Number(digits) if digits == "-0" => Json::Number("0".into()),

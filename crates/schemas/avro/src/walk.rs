@@ -14,10 +14,10 @@ use crate::{
 ///
 /// Nulls and records take no bytes, so a few bytes could otherwise stand for billions of values.
 const VALUES_PER_BYTE: usize = 16;
-/// The fields and items that a payload of any size may have.
+/// Number of fields and items that a payload may have regardless of its size.
 const FREE_VALUES: usize = 1000;
 
-/// Checks a payload. Only a refusal allocates memory.
+/// Checks a payload. Memory is only allocated if the payload is invalid.
 pub(crate) fn check(model: &Model, payload: &[u8]) -> Result<(), Fault> {
     Walk::<false>::new(model, payload, 0).all()
 }
@@ -29,7 +29,8 @@ pub(crate) fn decode(model: &Model, payload: &[u8], max_bytes: usize) -> Result<
     Ok(walk.json)
 }
 
-/// In its methods, `depth` counts the records, arrays and maps around the value.
+/// Reads a payload, and also prints it as JSON if `PRINTS` is true. In its methods, `depth` is the number of
+/// records, arrays and maps that enclose the value.
 struct Walk<'a, const PRINTS: bool> {
     model: &'a Model,
     rest: &'a [u8],
@@ -45,7 +46,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     fn all(&mut self) -> Result<(), Fault> {
-        // Confluent's serializers write no length if the whole schema is `bytes`.
+        // Confluent's serializers write no length prefix if the whole schema is `bytes`.
         if matches!(self.model[self.model.root].kind, Kind::Bytes) {
             self.print_bytes(self.rest);
             return self.check_length();
@@ -168,7 +169,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         if !PRINTS && bytes.is_ascii() {
             return Ok(());
         }
-        let Ok(text) = str::from_utf8(bytes) else { refuse!("A string is no valid UTF-8.") };
+        let Ok(text) = str::from_utf8(bytes) else { refuse!("A string is not valid UTF-8.") };
         self.print_string(text);
         Ok(())
     }
@@ -236,7 +237,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         }
     }
 
-    /// Prints each byte as the character with its number.
+    /// Prints each byte as the character with that code point.
     fn print_bytes(&mut self, bytes: &[u8]) {
         if PRINTS {
             self.print_string(&bytes.iter().copied().map(char::from).collect::<String>());

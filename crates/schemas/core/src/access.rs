@@ -1,8 +1,9 @@
-//! The rights of a user. They follow from the ACLs of topics and of the cluster.
+//! Authorization of registry requests. The registry has no ACLs of its own: a user's permissions follow from
+//! the Kafka ACLs on topics and on the cluster.
 
 use std::borrow::Cow;
 
-/// Maximum characters of a topic's name, as in Kafka. A longer subject belongs to no topic.
+/// Maximum length of a topic name, as in Kafka. A subject with a longer name is not mapped to a topic.
 const MAX_TOPIC_NAME: usize = 249;
 
 /// The operation of an ACL.
@@ -27,7 +28,7 @@ pub enum Resource<'a> {
     Cluster,
 }
 
-/// The right that a refused request has lacked.
+/// The permission that a denied request was missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
     /// The operation.
@@ -36,9 +37,10 @@ pub struct Denied {
     pub topic: Option<String>,
 }
 
-/// The rights of the user of a request. The registry never asks while it holds a lock.
+/// The permissions of the user who sent a request. The registry never checks them while it holds a lock.
 pub trait Rights {
-    /// True if the user has this right. Lists are filtered with it, so a denial must not be logged here.
+    /// True if the user may perform the operation on the resource. This is also used to filter lists, so an
+    /// implementation must not log denials.
     fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool;
 }
 
@@ -48,7 +50,7 @@ impl<F: Fn(Operation, Resource<'_>) -> bool> Rights for F {
     }
 }
 
-/// The rights in a cluster without ACLs.
+/// Allows everything, as in a cluster without ACLs.
 #[derive(Clone, Copy, Debug)]
 pub struct AllRights;
 
@@ -58,9 +60,10 @@ impl Rights for AllRights {
     }
 }
 
-/// Returns the topic resource that guards a subject.
+/// Returns the name of the topic resource whose ACLs apply to a subject.
 ///
-/// A topic's name has no colon. So no subject of another context, and no crafted name, gets a topic's rights.
+/// Subjects that do not belong to a topic map to `subject:NAME`. Because a topic name cannot contain a colon,
+/// neither a subject in another context nor a crafted name can get the permissions of a real topic.
 pub fn topic_of(subject: &str) -> Cow<'_, str> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     match subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key")) {

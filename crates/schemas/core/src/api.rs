@@ -1,4 +1,5 @@
-//! The API as a function of the state. This file has the dispatch, and the parts that all requests share.
+//! The REST API, implemented as a function of the registry's state. This file contains the dispatch to the
+//! handlers and the helpers that they share.
 
 mod compatibility;
 mod delete;
@@ -26,14 +27,14 @@ use crate::{
     version::Version,
 };
 
-/// One request while it is decided.
+/// The working state of one request while it is being handled.
 pub(crate) struct Call<'a> {
     registry: &'a Registry,
     route: &'a Route,
     query: &'a Query,
     body: &'a [u8],
     rights: &'a dyn Rights,
-    /// The end of the log before the first look at the state.
+    /// The log end offset before the request first read the state.
     offset: i64,
     work: Work,
     verdicts: RefCell<Verdicts>,
@@ -131,7 +132,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns the versions of a subject, with the soft-deleted ones.
+    /// Returns the versions of a subject, including the soft-deleted ones.
     fn versions(&self, subject: &str) -> Vec<Arc<Version>> {
         self.registry.state().versions.of(subject).to_vec()
     }
@@ -142,7 +143,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Checks that the registry has room for records that add to it.
+    /// Checks that the state stays within its memory limit if these records are added.
     fn check_room(&self, records: &[Record]) -> Answer<()> {
         let max = self.registry.settings.max_state_bytes;
         if self.registry.stats().bytes + batch_bytes(records) > max {
@@ -164,7 +165,7 @@ impl<'a> Call<'a> {
         Ok(Append { expected_offset: self.offset, records, response, audit, ..Append::default() })
     }
 
-    /// Returns the decision to append records, and then to answer with `body`.
+    /// Returns the decision to append `records` and then respond with `body`.
     fn change(&self, records: Vec<Record>, body: String, audit: String) -> Answer<Decision> {
         self.append(records, Some(Response::ok(body)), audit).map(Decision::Append)
     }

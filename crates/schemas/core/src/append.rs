@@ -1,23 +1,22 @@
-//! The result of a decision: a response, or records for the log.
+//! The outcome of handling a request: either a response, or records to append to `_schemas`.
 
 use ottla_config::state::Write;
 
 use crate::Response;
 
-/// Maximum bytes of the records of an [`Append`], with their overhead. A larger change is split or refused.
-///
-/// A batch of them fits the default of `max.message.bytes`.
+/// Maximum size in bytes of the records of an [`Append`], including their overhead. It is chosen so that the
+/// batch fits the default `max.message.bytes`. A larger change is split or refused.
 pub const MAX_APPEND_BYTES: usize = 1_040_000;
 
 /// Maximum bytes that a record takes in a batch, besides its key and its value.
 const RECORD_OVERHEAD: usize = 24;
 
-/// The next step of a request.
+/// What the driver must do next for a request.
 #[derive(Clone, Debug)]
 pub enum Decision {
-    /// The request is answered, and changes nothing.
+    /// Send this response. Nothing is written.
     Respond(Response),
-    /// The request needs records in the log.
+    /// Append records to the log first.
     Append(Append),
 }
 
@@ -26,21 +25,23 @@ pub enum Decision {
 /// After a conflict, the driver catches up and decides again.
 #[derive(Clone, Debug, Default)]
 pub struct Append {
-    /// The end of the log that the decision has seen.
+    /// The log end offset on which the decision is based.
     pub expected_offset: i64,
-    /// Writes of [`Notes`](crate::Notes), which the driver makes before it appends the records. The
-    /// controller refuses them if a note has changed since the decision. That is a conflict, too.
+    /// Updates of the id reservations ([`Notes`](crate::Notes)), which the driver stores before it appends
+    /// the records. The controller rejects them if a reservation has changed since the decision, which also
+    /// counts as a conflict.
     pub notes: Vec<Write>,
-    /// A noted id that another node may be about to store. The driver first waits a few seconds for that.
+    /// A reserved id whose record another node may be about to append. The driver first waits a few seconds
+    /// for that record.
     pub awaited_id: Option<i32>,
-    /// At least one record, unless there are notes or an awaited id.
+    /// The records to append. Empty only if there are `notes` or an `awaited_id`.
     pub records: Vec<Record>,
-    /// The answer once the batch is committed. With `None`, the driver catches up and decides again.
+    /// The response to send once the batch is committed. If `None`, the driver catches up and decides again.
     pub response: Option<Response>,
     /// The change in one line, for the audit log. Names are quoted and escaped.
     pub audit: String,
-    /// Accepted changes that alter the meaning of values, or the reason for skipped ids. The driver logs them
-    /// once the batch is committed.
+    /// Warnings about accepted schema changes that alter the meaning of values, or the reason why ids were
+    /// skipped. The driver logs them once the batch is committed.
     pub warnings: Vec<String>,
 }
 
@@ -53,12 +54,12 @@ pub struct Record {
     pub value: Option<Vec<u8>>,
 }
 
-/// Returns the most bytes that records take in a batch.
+/// Returns an upper bound for the size of these records in a batch.
 pub(crate) fn batch_bytes(records: &[Record]) -> usize {
     records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, Vec::len) + RECORD_OVERHEAD).sum()
 }
 
-/// Returns the first records that fit one batch, and at least one.
+/// Returns as many leading records as fit into one batch, but at least one.
 pub(crate) fn first_batch(records: impl Iterator<Item = Record>) -> Vec<Record> {
     let mut batch = Vec::new();
     let mut bytes = 0;

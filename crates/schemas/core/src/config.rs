@@ -13,17 +13,17 @@ use crate::{
 const LEVELS: [&str; 7] =
     ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const POLICIES: [&str; 2] = ["STRICT", "LENIENT"];
-/// Checks of Confluent's registry that we do not have. A request that switches one on is refused.
-/// If another registry has switched one on, new versions are refused.
+/// Checks of Confluent Schema Registry that Ottla does not implement. A request to enable one is rejected. If
+/// another registry has enabled one, new versions are rejected.
 const MISSING_CHECKS: [&str; 2] = ["validateFields", "validateRules"];
 
 pub(crate) const READWRITE: &str = "READWRITE";
 pub(crate) const IMPORT: &str = "IMPORT";
-/// The mode of a context, or of all, that also holds for subjects with their own mode.
+/// A read-only mode for a context or the whole registry that overrides the modes of individual subjects.
 pub(crate) const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
 pub(crate) const MODES: [&str; 4] = [READWRITE, "READONLY", READONLY_OVERRIDE, IMPORT];
 
-/// Returns a scope and those that it inherits from, the nearest one first.
+/// Returns a scope followed by the scopes that it inherits from, nearest first.
 pub(crate) fn lineage(scope: &str) -> Vec<String> {
     if scope == ALL_CONTEXTS {
         return vec![scope.into()];
@@ -34,7 +34,7 @@ pub(crate) fn lineage(scope: &str) -> Vec<String> {
     scopes
 }
 
-/// Returns the word among `known`, whatever its case.
+/// Returns the entry of `known` that equals `word`, ignoring case.
 pub(crate) fn one_of(known: &[&'static str], word: &str) -> Option<&'static str> {
     known.iter().copied().find(|known| known.eq_ignore_ascii_case(word))
 }
@@ -42,18 +42,19 @@ pub(crate) fn one_of(known: &[&'static str], word: &str) -> Option<&'static str>
 /// The settings of a scope. Each one may be absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// The subject that stands in for this one. Empty for none.
+    /// The subject that this one is an alias for. An empty string means no alias.
     pub(crate) alias: Option<String>,
     pub(crate) normalize: Option<bool>,
     level: Option<&'static str>,
     policy: Option<&'static str>,
-    /// The property of the metadata whose value selects the versions of a check. Empty for none.
+    /// `compatibilityGroup`: the name of a metadata property. A new schema is checked only against versions
+    /// that have the same value for it. An empty string means no grouping.
     pub(crate) group: Option<String>,
-    /// The switches of [`MISSING_CHECKS`].
+    /// Whether each of the [`MISSING_CHECKS`] is enabled.
     checks: [Option<bool>; 2],
     pub(crate) defaults: Contract,
     pub(crate) overrides: Contract,
-    /// The members of the record that we do not know.
+    /// The record's JSON members that we do not recognize, kept so that an update preserves them.
     unknown: Option<Box<str>>,
 }
 
@@ -93,7 +94,7 @@ impl Config {
             let refuse = || invalid(format!("Invalid {what} '{word:.40}'. Use one of {}.", known.join(", ")));
             one_of(known, &word).map(Some).ok_or_else(refuse)
         };
-        // Python's client can send the name that it has read.
+        // The Python client may send the level under the name that responses use.
         let read_level = word("compatibilityLevel", "compatibility level", &LEVELS)?;
         Ok(Self {
             level: word("compatibility", "compatibility level", &LEVELS)?.or(read_level),
@@ -108,7 +109,7 @@ impl Config {
         })
     }
 
-    /// Returns this config, with the settings of `other` for those that it lacks.
+    /// Returns this config with its absent settings taken from `other`.
     pub(crate) fn or(self, other: Self) -> Self {
         Self {
             alias: self.alias.or(other.alias),
@@ -123,7 +124,8 @@ impl Config {
         }
     }
 
-    /// Returns this config with the level that is in effect. Clients expect a level in each config.
+    /// Returns this config with the effective compatibility level filled in, because clients expect every
+    /// config to have one.
     pub(crate) fn with_level_of(self, effective: &Self) -> Self {
         Self { level: Some(effective.level()), ..self }
     }
@@ -136,12 +138,13 @@ impl Config {
         if self.policy == Some("LENIENT") { Policy::Lenient } else { Policy::Strict }
     }
 
-    /// Returns the name of a check that is switched on, but that we do not have.
+    /// Returns the name of a check that is enabled but not implemented.
     pub(crate) fn missing_check(&self) -> Option<&'static str> {
         MISSING_CHECKS.into_iter().zip(self.checks).find(|(_, check)| *check == Some(true)).map(|it| it.0)
     }
 
-    /// Adds the known settings. The level has different names in requests and in answers.
+    /// Adds the known settings to `object`. The caller names the level's field, which differs between
+    /// requests and responses.
     pub(crate) fn write(&self, object: Object, level_name: &str) -> Object {
         let word = |switch: Option<bool>| switch.map(|is_on| if is_on { "true" } else { "false" });
         object
@@ -168,7 +171,7 @@ impl Config {
     }
 }
 
-/// Begins the value of a config's or a mode's record.
+/// Starts the JSON value of a config or mode record.
 pub(crate) fn value_of(scope: &str) -> Object {
     if scope.is_empty() { Object::new() } else { Object::new().text("subject", scope) }
 }

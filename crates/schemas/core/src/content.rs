@@ -1,4 +1,4 @@
-//! The identity of a schema: its text, its references and its contract. Equal ones share an id.
+//! What makes two schemas the same: their text, references, metadata and rule set. Equal schemas share an id.
 
 use std::{borrow::Cow, fmt};
 
@@ -13,14 +13,15 @@ pub(crate) const PROTOBUF: &str = "PROTOBUF";
 /// The values of `schemaType` that can be parsed.
 pub(crate) const FORMATS: [&str; 3] = [AVRO, JSON, PROTOBUF];
 
-/// The MD5 of a schema. Records may carry it in a header, so a stored text must never be rewritten.
+/// The MD5 hash of a schema. Records may carry it in a header, so a stored text must never be rewritten.
 ///
-/// Its input has no separators. So different schemas can share a GUID, and it never stands for equality.
+/// The hashed fields are concatenated without separators, so different schemas can have the same GUID. Equal
+/// GUIDs must therefore never be taken as proof that schemas are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Guid(u128);
 
 impl Guid {
-    /// Parses the form of a UUID.
+    /// Parses a GUID in UUID notation.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let guid = Self(u128::from_str_radix(&text.replace('-', ""), 16).ok()?);
         guid.to_string().eq_ignore_ascii_case(text).then_some(guid)
@@ -40,16 +41,17 @@ impl fmt::Display for Guid {
     }
 }
 
-/// The use of another subject's version.
+/// A reference from a schema to a version of another subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Reference {
     pub(crate) name: String,
-    /// The subject. Without a prefix, it is in the context of the schema that uses it.
+    /// The referenced subject. Without a context prefix, it is in the context of the referencing schema.
     pub(crate) subject: String,
     pub(crate) version: i32,
 }
 
-/// A schema. The GUID comes first, so that most comparisons end there.
+/// A schema with its references, metadata and rule set. The GUID is the first field, so that it decides most
+/// comparisons.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Content {
     pub(crate) guid: Guid,
@@ -80,13 +82,14 @@ impl Content {
         }
     }
 
-    /// Returns the estimated memory.
+    /// Returns the estimated memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let references = self.references.iter().map(|it| 96 + it.name.len() + it.subject.len());
         192 + self.format.len() + self.text.len() + self.contract.bytes() + references.sum::<usize>()
     }
 
-    /// Adds the members that records and responses share. `text` is the schema in the wanted form.
+    /// Adds the JSON members that records and responses have in common. `text` is the schema in the requested
+    /// form.
     pub(crate) fn write(&self, mut object: Object, text: &str) -> Object {
         if !self.references.is_empty() {
             let references = serde_json::to_string(&self.references).expect("they have a form in JSON");

@@ -1,4 +1,5 @@
-//! The metadata and the rule set of a schema. The registry stores the rules, and clients run them.
+//! The data contract of a schema: its metadata and its rule set. The registry only stores the rules; clients
+//! execute them.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +14,13 @@ use crate::{
 /// Maximum bytes of the metadata, or of the rule set, in a request. A larger one is refused.
 const MAX_PART_BYTES: usize = 64 << 10;
 
-/// The lists of a rule set.
+/// The members of a rule set that hold lists of rules.
 const PHASES: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
-/// The fields of a rule, in the order in which the GUID takes them.
+/// The fields of a rule, in the order in which they are hashed into the GUID.
 const RULE_FIELDS: [&str; 11] =
     ["name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure", "disabled"];
 
-/// Metadata and rule set as JSON in one fixed form, so that equal ones have equal texts.
+/// The metadata and the rule set as canonical JSON, so that they can be compared as strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Contract {
     pub(crate) metadata: Option<Box<str>>,
@@ -27,13 +28,13 @@ pub(crate) struct Contract {
 }
 
 impl Contract {
-    /// Takes the two parts from a record, without judging them.
+    /// Takes the metadata and the rule set from a record, without validating them.
     pub(crate) fn stored(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Self {
         let mut part = |name| members.take_raw(name).map(|json| object(json).map_or(json.into(), print));
         Self { metadata: part(metadata), rule_set: part(rule_set) }
     }
 
-    /// Takes the two parts from a request, and checks their shapes.
+    /// Takes the metadata and the rule set from a request, and validates their structure.
     pub(crate) fn requested(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Answer<Self> {
         let mut part = |name, code: Code, check: fn(&Value) -> Result<(), &'static str>| {
             let Some(json) = members.take_raw(name) else { return Ok(None) };
@@ -51,7 +52,7 @@ impl Contract {
         })
     }
 
-    /// Returns this contract, with the parts of `other` for those that it lacks.
+    /// Returns this contract with absent metadata or an absent rule set taken from `other`.
     pub(crate) fn or(&self, other: &Self) -> Self {
         Self {
             metadata: self.metadata.clone().or_else(|| other.metadata.clone()),
@@ -59,7 +60,7 @@ impl Contract {
         }
     }
 
-    /// Returns the entries of both contracts. Where their names are equal, `upper` wins.
+    /// Merges two contracts. If both have an entry of the same name, the one in `upper` wins.
     pub(crate) fn below(&self, upper: &Self) -> Self {
         Self {
             metadata: merge(self.metadata.as_deref(), upper.metadata.as_deref()),
@@ -79,7 +80,7 @@ impl Contract {
         [&self.metadata, &self.rule_set].into_iter().flatten().map(|part| part.len()).sum()
     }
 
-    /// Adds the contract to the input of a GUID.
+    /// Feeds the contract into the hash of a GUID.
     pub(crate) fn hash_into(&self, hash: &mut Md5) {
         let parse = |json: &str| serde_json::from_str::<Value>(json).unwrap_or_default();
         if let Some(metadata) = self.metadata.as_deref().map(parse) {
@@ -99,7 +100,7 @@ impl Contract {
     }
 }
 
-/// The parser limits the depth of the recursion, here and in `drop_nulls`.
+/// The recursion here and in `drop_nulls` is bounded by the JSON parser's depth limit.
 fn hash_value(value: &Value, hash: &mut Md5) {
     match value {
         Value::String(text) => hash.update(text),
@@ -132,7 +133,8 @@ fn object(json: &str) -> Option<Map<String, Value>> {
     if let Value::Object(members) = value { Some(members) } else { None }
 }
 
-/// Prints a part without empty members, and with its sets in order. Clients differ in both.
+/// Prints metadata or a rule set in canonical form: without empty members and with sets sorted, because
+/// clients differ in both respects.
 fn print(mut part: Map<String, Value>) -> Box<str> {
     let sort = |set: &mut Value| {
         if let Value::Array(items) = set {
@@ -153,7 +155,8 @@ fn merge(lower: Option<&str>, upper: Option<&str>) -> Option<Box<str>> {
         return upper.or(lower).map(Box::from);
     };
     for (name, value) in added {
-        // Other arrays have no names and are no sets, so they would grow with each version.
+        // Other arrays are replaced instead of merged. They are neither sets nor lists of named rules, so
+        // merging would make them grow with every version.
         let is_known = PHASES.contains(&name.as_str()) || name == "sensitive";
         match (merged.entry(name).or_insert(Value::Null), value) {
             (Value::Object(old), Value::Object(new)) => old.extend(new),
@@ -188,7 +191,8 @@ fn check_metadata(metadata: &Value) -> Result<(), &'static str> {
     }
 }
 
-/// A rule of another shape would stop each client that reads the schema.
+/// Validates the structure of a rule set, because a malformed rule would break every client that reads the
+/// schema.
 fn check_rule_set(rule_set: &Value) -> Result<(), &'static str> {
     for rules in PHASES.iter().filter_map(|phase| rule_set.get(phase)) {
         let mut names = BTreeSet::new();

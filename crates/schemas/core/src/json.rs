@@ -1,6 +1,7 @@
 //! Reads and writes JSON objects member by member.
 //!
-//! Compaction compares the bytes of keys, so the order of members matters. serde_json's value sorts them.
+//! Log compaction compares record keys byte by byte, so the order of their members matters.
+//! `serde_json::Value` is unsuitable because it sorts them.
 
 use std::{
     collections::BTreeMap,
@@ -15,9 +16,10 @@ pub(crate) fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("each string has a form in JSON")
 }
 
-/// Returns the string that a valid JSON value stands for.
+/// Unescapes a valid JSON string. Returns `None` for other JSON values.
 ///
-/// A schema has a quote in every few bytes. serde_json makes several calls for each, which dominated a load.
+/// This is a fast path: a schema has an escaped quote every few bytes, and serde_json makes several calls for
+/// each, which dominated the time to load the topic.
 pub(crate) fn unquoted(json: &str) -> Option<String> {
     let mut bytes = json.strip_prefix('"')?.strip_suffix('"')?.as_bytes().to_vec();
     let mut read = 0;
@@ -36,12 +38,12 @@ pub(crate) fn unquoted(json: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Returns the array of items that are JSON already.
+/// Joins items that are already JSON into an array.
 pub(crate) fn array(items: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", items.into_iter().collect::<Vec<_>>().join(","))
 }
 
-/// An object that is being written. Its names need no escapes.
+/// A builder for a JSON object. Member names are not escaped.
 pub(crate) struct Object(String);
 
 impl Object {
@@ -49,7 +51,7 @@ impl Object {
         Self(String::with_capacity(128))
     }
 
-    /// Adds members that are JSON already, with commas between them.
+    /// Adds a comma-separated list of members that are already JSON.
     pub(crate) fn members(mut self, members: &str) -> Self {
         self.0.push(if self.0.is_empty() { '{' } else { ',' });
         self.0.push_str(members);
@@ -104,7 +106,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    /// Returns the remaining members in the form of [`Object::members`], if there are any.
+    /// Returns the remaining members, if any, in the form that [`Object::members`] takes.
     pub(crate) fn rest(self) -> Option<Box<str>> {
         let members: Vec<_> =
             self.0.iter().map(|(name, value)| format!("{}:{value}", quoted(name))).collect();

@@ -1,4 +1,4 @@
-//! The keys of the records in `_schemas`, in the format of Confluent's registry.
+//! The keys of the records in `_schemas`, in the format of Confluent Schema Registry.
 
 use serde::Deserialize;
 
@@ -8,7 +8,7 @@ use crate::{
     subject::{self, DEFAULT_CONTEXT},
 };
 
-/// The only tenant of a registry that is not Confluent's cloud.
+/// The tenant name, which is always this one outside Confluent Cloud.
 pub(crate) const TENANT: &str = "default";
 
 /// The type of a record.
@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     /// The removal of the soft-deleted versions of a scope. Only other registries write it.
     ClearSubject,
     Context,
-    /// A record without meaning, with which other registries find the log's end.
+    /// A record without effect, which other registries write to find the end of the log.
     Noop,
 }
 
@@ -36,7 +36,7 @@ const KEY_TYPES: [(Kind, &str); 7] = [
     (Kind::Noop, "NOOP"),
 ];
 
-/// The meaning of a key. Registries spell the same key with different bytes.
+/// A parsed key. Different registry implementations encode the same key as different bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) kind: Kind,
@@ -75,7 +75,7 @@ impl Key {
         })
     }
 
-    /// Returns the spelling of Confluent's registry.
+    /// Encodes the key exactly as Confluent Schema Registry does.
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let (_, key_type) = KEY_TYPES.iter().find(|(kind, _)| *kind == self.kind).expect("each has a name");
         let key = Object::new().text("keytype", key_type);

@@ -1,9 +1,12 @@
-//! Rules of the schema registry: its state, its records and its API.
+//! The core of the schema registry: its state, its records and its REST API, without any I/O.
 //!
-//! The [`State`] follows from the records of the topic `_schemas`. A [`Registry`] answers a [`Request`] from
-//! that state, or returns an [`Append`]. The driver appends those records only if the log still ends where
-//! the decision has seen it. So any node can decide, and no two decisions give out the same id.
-//! [`Notes`] in the cluster's metadata show whether the topic has lost ids.
+//! The [`State`] is built from the records of the topic `_schemas`. A [`Registry`] either answers a
+//! [`Request`] from that state or returns an [`Append`] with the records to write. The driver appends them
+//! only if the log still ends at the offset on which the decision was based. This compare-and-append lets any
+//! node handle writes without two of them assigning the same id.
+//!
+//! Each new id is also reserved in the cluster metadata ([`Notes`]), so that the registry can detect when the
+//! topic has lost records.
 
 mod access;
 mod api;

@@ -12,21 +12,21 @@ use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema 
 
 use crate::content::{AVRO, Content, JSON, PROTOBUF};
 
-/// Estimated memory of a parsed schema for each byte of its texts.
+/// Estimated bytes of memory that a parsed schema uses per byte of source text.
 const BYTES_PER_BYTE: usize = 32;
 /// Estimated memory of a small parsed schema.
 const BASE_BYTES: usize = 16 << 10;
 
-/// A schema with all that it references. Equal sources parse to equal schemas.
+/// A schema together with everything it references. Equal sources parse to equal schemas.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
     pub(crate) content: Arc<Content>,
-    /// The names and schemas of direct and indirect references, each after those that it uses.
+    /// The direct and indirect references with their names, each listed after its own dependencies.
     pub(crate) references: Vec<(String, Arc<Content>)>,
 }
 
 impl Source {
-    /// Returns the bytes of all its schemas.
+    /// Returns the total size of the schema and its references.
     pub(crate) fn bytes(&self) -> usize {
         self.content.bytes() + self.references.iter().map(|(_, content)| content.bytes()).sum::<usize>()
     }
@@ -100,14 +100,14 @@ impl Parsed {
         }
     }
 
-    /// Returns the estimated memory.
+    /// Returns the estimated memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let patterns = if let Any::Json(schema) = &self.schema { schema.pattern_bytes() } else { 0 };
         BASE_BYTES + BYTES_PER_BYTE * self.source_bytes + patterns
     }
 }
 
-/// The stored schemas that were parsed last. An entry never gets stale, because its key is its whole source.
+/// A FIFO cache of parsed schemas. Entries never become stale, because the key is the complete source.
 pub(crate) struct Cache {
     max_bytes: usize,
     entries: Mutex<Entries>,
@@ -134,7 +134,7 @@ impl Cache {
         self.entries().parsed.get(source).cloned()
     }
 
-    /// Returns the parsed schema. It parses without the lock.
+    /// Returns the cached schema, or parses and caches it. The lock is not held while parsing.
     pub(crate) fn parse(&self, source: Source) -> Result<Arc<Parsed>, Invalid> {
         if let Some(parsed) = self.get(&source) {
             return Ok(parsed);

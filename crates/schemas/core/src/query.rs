@@ -1,4 +1,4 @@
-//! The parameters of a request. Unknown ones are ignored, because clients send them.
+//! The query parameters of a request. Unknown parameters are ignored, because clients do send some.
 
 use ottla_schema_format::Form;
 
@@ -7,7 +7,7 @@ use crate::{
     subject::{self, DEFAULT_CONTEXT},
 };
 
-/// The start of a prefix that matches subjects in all contexts.
+/// A subject prefix that starts with this matches subjects in all contexts.
 pub(crate) const ANY_CONTEXT: &str = ":*:";
 
 #[derive(Debug, Default)]
@@ -24,10 +24,10 @@ pub(crate) struct Query {
     pub(crate) format: Option<Form>,
     /// The full name of the subject, or of the context, in which an id is looked up.
     pub(crate) subject: String,
-    /// The start of the full names in a list. It may begin with [`ANY_CONTEXT`].
+    /// The prefix of the fully qualified subjects to list. It may begin with [`ANY_CONTEXT`].
     pub(crate) subject_prefix: String,
     pub(crate) context_prefix: String,
-    /// The names of wanted properties in the metadata.
+    /// The names of the metadata properties to match.
     pub(crate) keys: Vec<String>,
     /// The values for `keys`.
     pub(crate) values: Vec<String>,
@@ -36,7 +36,7 @@ pub(crate) struct Query {
 }
 
 impl Query {
-    /// Parses a query. `context` is the one that the path begins with.
+    /// Parses a query string. `context` is the context from a path that begins with `/contexts/NAME`.
     pub(crate) fn parse(text: &str, context: Option<&str>) -> Answer<Self> {
         let qualify = |name: &str| subject::qualify(context.unwrap_or(DEFAULT_CONTEXT), name);
         let subject_prefix = if context.is_some() { qualify("") } else { ANY_CONTEXT.into() };
@@ -74,7 +74,7 @@ impl Query {
         Ok(query)
     }
 
-    /// True if a list shows an entry that is soft-deleted, or live.
+    /// True if a list should include an entry, given whether the entry is soft-deleted.
     pub(crate) fn lists(&self, is_deleted: bool) -> bool {
         if is_deleted { self.deleted || self.deleted_only } else { !self.deleted_only }
     }
@@ -85,7 +85,7 @@ impl Query {
     }
 }
 
-/// Returns `None` for a negative number, which stands for the default.
+/// Parses `offset` or `limit`. Returns `None` for a negative number, which selects the default.
 fn count(name: &str, value: &str) -> Answer<Option<usize>> {
     let refuse = |_| Code::BadRequest.says(&format!("The parameter '{name}' must be a whole number."));
     Ok(usize::try_from(value.parse::<i64>().map_err(refuse)?).ok())

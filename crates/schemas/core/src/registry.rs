@@ -6,23 +6,25 @@ use crate::{
     Append, Decision, Notes, Request, Response, Rights, State, Stats, api::Call, note, parsed::Cache,
 };
 
-/// The facts and limits that a registry gets from its node.
+/// The node information and the limits that a registry is configured with.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The id that `/v1/metadata/id` shows.
     pub cluster_id: String,
     /// The version that `/v1/metadata/version` shows.
     pub version: String,
-    /// Maximum of [`Stats::bytes`]. Requests that would add more are refused. Records are always applied.
+    /// The limit for [`Stats::bytes`]. Requests that would exceed it are refused, but records from the log
+    /// are always applied.
     pub max_state_bytes: usize,
-    /// Maximum estimated bytes of parsed schemas. Beyond them, the oldest ones are dropped.
+    /// The limit for the estimated memory of cached parsed schemas. Above it, the oldest ones are evicted.
     pub max_cache_bytes: usize,
 }
 
-/// A copy of the topic, with the API on top.
+/// A node's in-memory copy of `_schemas`, and the API that is served from it.
 ///
-/// A request holds the lock only to copy pointers, and parses and compares without it. Records may be applied
-/// between two such looks. The log then ends later than the decision has seen it, and refuses the append.
+/// A request holds the lock only while it copies pointers, not while it parses and compares schemas. Records
+/// may therefore be applied between two of its reads. This is safe for writes, because the log then ends
+/// after the offset on which the decision was based, and the append is rejected.
 pub struct Registry {
     pub(crate) settings: Settings,
     pub(crate) cache: Cache,
@@ -37,14 +39,14 @@ impl Registry {
 
     /// Applies a record, as [`State::apply`] does.
     ///
-    /// A loaded copy that meets a gap between offsets was overtaken by compaction. It may have missed a
-    /// tombstone, so the driver must load anew. Gaps during a load are normal, but a load must take less time
-    /// than `delete.retention.ms`.
+    /// If the driver finds a gap in the offsets after the initial load, compaction has overtaken it. It may
+    /// have missed a tombstone and must reload the topic. Gaps during a load are normal, but a load must take
+    /// less time than `delete.retention.ms`.
     pub fn apply(&self, offset: i64, timestamp: i64, key: Option<&[u8]>, value: Option<&[u8]>) {
         self.state_mut().apply(offset, timestamp, key, value);
     }
 
-    /// Notes that no record before `offset` is left to apply, as after a control batch.
+    /// Advances the end offset past offsets that have no record to apply, such as those of a control batch.
     pub fn advance_to(&self, offset: i64) {
         self.state_mut().advance_to(offset);
     }
@@ -64,17 +66,17 @@ impl Registry {
         self.cache.bytes()
     }
 
-    /// Answers a light request within microseconds, without a need to catch up.
+    /// The fast path: answers a request within microseconds, without catching up with the log.
     ///
-    /// Light requests are successful lookups by id or GUID, and those that do not depend on the state. With
-    /// `None`, the driver catches up, and calls [`decide`](Self::decide) on a blocking thread.
+    /// It handles successful lookups by id or GUID, and requests that do not depend on the state. If it
+    /// returns `None`, the driver catches up and calls [`decide`](Self::decide) on a blocking thread.
     pub fn answer_quickly(&self, request: &Request, rights: &dyn Rights) -> Option<Response> {
         Call::new(self, request, rights).answer_quickly()
     }
 
-    /// Decides any request, and changes nothing. It may parse and compare schemas for seconds.
+    /// Handles any request without changing the state. This may spend seconds parsing and comparing schemas.
     ///
-    /// The notes may be out of date. The controller then refuses the note for a new id.
+    /// `notes` may be stale, in which case the controller rejects the reservation of a new id.
     pub fn decide(&self, request: &Request, rights: &dyn Rights, notes: &Notes) -> Decision {
         match Call::new(self, request, rights).decide(notes) {
             Ok(Decision::Append(append)) => match note::check(notes) {
@@ -85,9 +87,11 @@ impl Registry {
         }
     }
 
-    /// Returns records or notes that keep ids safe after a takeover, a loss of records, or a restore.
+    /// Returns the next maintenance write: records or reservations that prevent the reuse of ids after a
+    /// takeover from another registry, a loss of records, or a restore.
     ///
-    /// The driver appends them, and asks again. [`decide`](Self::decide) also returns them before any change.
+    /// The driver stores it and calls this again. [`decide`](Self::decide) also returns pending maintenance
+    /// writes ahead of any change.
     pub fn upkeep(&self, notes: &Notes) -> Option<Append> {
         note::check(notes).ok()?;
         self.state().upkeep(notes)

@@ -1,4 +1,4 @@
-//! The paths of the API.
+//! Parses the method and path of a request into a route.
 
 use crate::{
     Response,
@@ -21,10 +21,11 @@ pub struct Request {
     pub(crate) body: Vec<u8>,
 }
 
-/// The need of a request for a copy that has all committed records.
+/// How a request depends on the local copy having all committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CatchUp {
-    /// The driver catches up first. If that fails, it may still send a decided response with status 200.
+    /// The driver catches up first. If that fails, it may use the stale copy, but only for a response with
+    /// status 200.
     IfPossible,
     /// The driver catches up first. If that fails, it answers with status 503.
     Always,
@@ -62,21 +63,21 @@ pub(crate) enum Wanted {
     Guid(Guid),
 }
 
-/// The form of a schema in a response.
+/// Whether a response contains a version object or only the schema's text.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shape {
     Object,
     Text,
 }
 
-/// A version in a path.
+/// The version that a path selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Which {
     Latest,
     Number(i32),
 }
 
-/// A request to a subject.
+/// An operation on a subject.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     List,
@@ -98,10 +99,11 @@ pub(crate) enum Verb {
 }
 
 impl Request {
-    /// Finds the route. `path` and `query` still have their percent-encoding, and `query` has no `?`.
+    /// Routes a request. `path` and `query` are still percent-encoded, and `query` excludes the `?`.
     ///
     /// # Errors
-    /// The response for an unknown path, a wrong method, a bad version or parameter, or too large a body.
+    /// The error response for an unknown path, a wrong method, an invalid version or parameter, or a body
+    /// that is too large.
     pub fn new(method: &str, path: &str, query: &str, body: Vec<u8>) -> Result<Self, Response> {
         if body.len() > MAX_BODY_BYTES {
             return Err(Response::too_large());
@@ -124,7 +126,7 @@ impl Request {
         Ok(Self { route, query: Query::parse(query, context.as_deref())?, body })
     }
 
-    /// Tells what the copy needs before [`Registry::decide`](crate::Registry::decide).
+    /// Returns whether the local copy must be up to date for [`Registry::decide`](crate::Registry::decide).
     pub fn catch_up(&self) -> CatchUp {
         match self.route {
             Route::Fixed(_)
@@ -148,7 +150,7 @@ impl Request {
         }
     }
 
-    /// Returns one of a few fixed names, for metrics.
+    /// Returns the name of the operation, one of a few fixed ones, for the authorizer log.
     pub fn name(&self) -> &'static str {
         match self.route {
             Route::Fixed(_) => "get_server_facts",
@@ -218,7 +220,8 @@ fn route(method: &str, path: &[&str], context: &str) -> Answer<Option<Route>> {
     }))
 }
 
-/// Decodes a segment of a path. Three characters have a meaning only in the queries that the library decodes.
+/// Percent-decodes a path segment. The library decodes query strings, in which `+`, `&` and `=` are special,
+/// so these are escaped first.
 fn decode(segment: &str) -> String {
     if !segment.contains('%') {
         return segment.into();
@@ -231,7 +234,7 @@ fn decode(segment: &str) -> String {
 fn context_name(text: &str) -> Answer<String> {
     let name = text.trim_matches(':');
     if name.contains(':') {
-        return Err(Code::InvalidSubject.says("The name of a context has no colon."));
+        return Err(Code::InvalidSubject.says("A context name must not contain a colon."));
     }
     Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
 }
@@ -247,7 +250,7 @@ fn which(text: &str) -> Answer<Which> {
 }
 
 fn id(text: &str) -> Answer<i32> {
-    text.parse().map_err(|_| Code::SchemaNotFound.says("Schema not found. An id is a number of 32 bits."))
+    text.parse().map_err(|_| Code::SchemaNotFound.says("Schema not found. An id must be a 32-bit integer."))
 }
 
 fn guid(text: &str) -> Answer<Guid> {

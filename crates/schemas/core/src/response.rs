@@ -1,4 +1,4 @@
-//! Responses, and the one format of errors.
+//! Responses, and the format that all errors share.
 
 use ottla_config::state::Unreadable;
 
@@ -7,18 +7,18 @@ use crate::{Denied, Operation, json::Object};
 /// The `Content-Type` of all responses.
 pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-/// The answer to a request.
+/// An HTTP response of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// The status of HTTP.
+    /// The HTTP status code.
     pub status: u16,
     /// JSON, or the bare text of a schema for the paths that end in `/schema`. Empty with status 204.
     pub body: String,
-    /// With status 403, the missing right.
+    /// The missing permission, if the status is 403.
     pub denied: Option<Denied>,
 }
 
-/// A result, or the response that refuses the request.
+/// A result whose error is the response to send.
 pub(crate) type Answer<T> = Result<T, Response>;
 
 /// The values of `error_code`, on which clients depend. The first three digits are the status.
@@ -53,7 +53,7 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    /// Returns the error with this code.
+    /// Builds the error response with this code and message.
     pub(crate) fn says(self, message: &str) -> Response {
         let code = self as u16;
         Response::error(if code < 1000 { code } else { code / 100 }, code.into(), message)
@@ -82,7 +82,7 @@ impl Response {
         Self { status: 200, body, denied: None }
     }
 
-    /// Returns the error for a missing right.
+    /// Returns the error for a missing permission.
     pub fn forbidden(denied: Denied) -> Self {
         let operation = match denied.operation {
             Operation::Describe => "DESCRIBE",

@@ -1,4 +1,4 @@
-//! The state that follows from the records of `_schemas`.
+//! The registry's in-memory state, which is built by applying the records of `_schemas`.
 
 mod losses;
 mod spellings;
@@ -16,12 +16,14 @@ use crate::{
     version::Version,
 };
 
-/// The version of a mark. Others are no marks: compaction could change which of them is the last.
+/// The version number of an id marker's record. Other versions of that subject are not treated as markers,
+/// because compaction could change which of them comes last.
 const MARK_VERSION: i32 = 1;
-/// Estimated memory of a config, a mode or a context's record, besides its texts.
+/// Estimated memory overhead of a config, mode or context record, excluding its name and value.
 const VALUE_BYTES: usize = 160;
 
-/// A copy of the topic. Load it, and then give it to a [`Registry`](crate::Registry).
+/// The contents of `_schemas` in memory. Apply the existing records, then pass it to a
+/// [`Registry`](crate::Registry).
 #[derive(Debug, Default)]
 pub struct State {
     end_offset: i64,
@@ -36,13 +38,13 @@ pub struct State {
 /// The size of a [`State`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Subjects, with the soft-deleted ones.
+    /// The number of subjects, including soft-deleted ones.
     pub subjects: usize,
-    /// Versions, with the soft-deleted ones.
+    /// The number of versions, including soft-deleted ones.
     pub versions: usize,
-    /// Ids of all contexts.
+    /// The number of ids in all contexts.
     pub ids: usize,
-    /// The estimated memory.
+    /// The estimated memory use.
     pub bytes: usize,
     /// Records that were unreadable, or of an unknown type.
     pub skipped_records: u64,
@@ -62,7 +64,7 @@ impl State {
         if key.kind == Kind::Noop {
             return;
         }
-        // Compaction drops the earlier value for an unreadable one, too.
+        // Remove the earlier value even if the new one is unreadable, because compaction would remove it too.
         if self.remove(&key) {
             self.spellings.imply(&key);
         }
@@ -73,7 +75,7 @@ impl State {
         self.spellings.add(key, bytes, has_version);
     }
 
-    /// Notes that no record before `offset` is left to apply, as after a control batch.
+    /// Advances the end offset past offsets that have no record to apply, such as those of a control batch.
     pub fn advance_to(&mut self, offset: i64) {
         self.end_offset = self.end_offset.max(offset);
     }
@@ -95,7 +97,7 @@ impl State {
         self.values.get(&Key::new(kind, name)).cloned()
     }
 
-    /// Returns a tombstone for each spelling of a key that has a value in the log.
+    /// Returns a tombstone for each encoding of this key that has a value in the log.
     pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
         let has_version = key.kind == Kind::Schema && self.versions.get(&key.name, key.version).is_some();
         self.spellings.tombstones(key, has_version)
@@ -122,7 +124,7 @@ impl State {
             Kind::Schema => {
                 let id = members.take("id").ok()??;
                 let (context, name) = subject::split(&key.name);
-                // The id is taken, even if the rest is unreadable.
+                // The id counts as used even if the rest of the record is unreadable.
                 self.versions.note_id(context, id);
                 if name != ID_MARK {
                     self.versions.insert(Version::read(key, id, timestamp, members)?);
@@ -141,7 +143,8 @@ impl State {
         Some(())
     }
 
-    /// Removes the soft-deleted versions of a scope. Their records stay in the log until the upkeep.
+    /// Removes the soft-deleted versions of a scope. Their records stay in the log until a maintenance write
+    /// appends tombstones for them.
     fn clear(&mut self, scope: &str) {
         let deleted = self.versions.in_scope(scope).filter(|version| version.is_deleted);
         for key in deleted.map(|version| version.key()).collect::<Vec<_>>() {

@@ -1,7 +1,8 @@
 //! Names of subjects and contexts.
 //!
-//! `:.team:orders` is the subject `orders` in the context `.team`. Subjects of the default context have no
-//! prefix. A *scope* of settings is a subject, a context such as `:.team:`, or the empty name for all.
+//! `:.team:orders` is the subject `orders` in the context `.team`. Subjects in the default context have no
+//! prefix. A *scope* is what a config or a mode applies to: a subject, a context such as `:.team:`, or the
+//! whole registry, whose name is empty.
 
 use ottla_config::SchemaRegistryConfig;
 
@@ -9,16 +10,15 @@ use crate::response::{Answer, Code};
 
 /// The context of subjects without a prefix.
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
-/// The subject whose record keeps the highest id of its context.
+/// The reserved subject of a context's id marker, the record that preserves the context's highest id.
 pub(crate) const ID_MARK: &str = "__ottla_ids";
-/// The context whose highest id counts for all contexts, also for future ones.
+/// A reserved context. All contexts, including future ones, assign new ids above its highest id.
 pub(crate) const FLOOR_CONTEXT: &str = ".__ottla";
-/// The scope in which newer versions of Confluent's registry keep settings for all contexts.
+/// The scope in which newer versions of Confluent Schema Registry keep settings for all contexts.
 pub(crate) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 
-/// Maximum number of contexts that have ever had an id. A schema in a further one is refused.
-///
-/// The marks of all contexts fit one batch.
+/// Maximum number of contexts that have ever had an id. A schema in an additional context is refused. The
+/// limit ensures that the id markers of all contexts fit into one batch.
 pub(crate) const MAX_CONTEXTS: usize = 1000;
 /// Maximum bytes of a new subject's name, without its context. A longer one is refused.
 const MAX_NAME_BYTES: usize = 1024;

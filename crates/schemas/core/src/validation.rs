@@ -1,6 +1,8 @@
-//! Checks the records of a producer's batch against the schemas that they name (ADR 0077).
+//! Validates the records of a produced batch against the schemas that they refer to (ADR 0077).
 //!
-//! A batch looks each schema up once. Further records with that schema take no lock, and allocate nothing.
+//! Each schema is looked up once per batch, so further records with the same schema take no lock and allocate
+//! nothing. A quick pass with a small work limit runs on the thread that serves the connection. If a batch
+//! needs more work, it is validated from the start in a long pass on another thread.
 
 mod budget;
 mod findings;
@@ -21,7 +23,8 @@ use self::{
 };
 use crate::Registry;
 
-/// Maximum schemas that a batch remembers for its keys, and for its values. Then it forgets them all.
+/// Maximum number of lookup results that a batch caches, for keys and for values each. A full cache is
+/// cleared.
 const MAX_KNOWN: usize = 64;
 /// The compression ratio that an estimate of the work assumes.
 const ASSUMED_RATIO: usize = 4;
@@ -30,18 +33,21 @@ const NO_ID: &str = "names no schema: it lacks the magic byte 0 with an id, and 
     Use a serializer for the schema registry, such as KafkaAvroSerializer, KafkaProtobufSerializer or \
     KafkaJsonSchemaSerializer.";
 
-/// The state of a node's copy. It decides the meaning of a schema that the copy lacks.
+/// How up to date the node's copy of `_schemas` is, which determines how a record with an unknown schema is
+/// treated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The schema may be new. The batch gets OPERATION_NOT_ATTEMPTED, and the caller catches up.
+    /// The schema may be newer than the copy. The batch gets OPERATION_NOT_ATTEMPTED, and the caller catches
+    /// up.
     MayLag,
-    /// The copy has caught up since the batch arrived. The record is invalid.
+    /// The copy has caught up since the batch arrived, so the record is invalid.
     Current,
-    /// The copy cannot catch up. The batch gets NOT_ENOUGH_REPLICAS, or the record counts as unchecked.
+    /// The copy cannot catch up. The batch gets NOT_ENOUGH_REPLICAS or, in `count` mode, the record counts as
+    /// unchecked.
     Unknown,
 }
 
-/// The check of one batch.
+/// The validation of one batch.
 pub struct Validation<'a> {
     lookup: Lookup<'a>,
     fields: [Option<Field>; 2],
@@ -51,17 +57,18 @@ pub struct Validation<'a> {
     room: Indexes,
 }
 
-/// The keys or the values of a batch.
+/// The validation state for either the keys or the values of a batch.
 struct Field {
     is_key: bool,
     rules: FieldValidation,
-    /// The last schema whose id alone makes a record valid.
+    /// The most recent schema id that makes a record valid without a check of its payload.
     last_good: Option<SchemaId>,
     known: Vec<Known>,
 }
 
 impl<'a> Validation<'a> {
-    /// Returns the check of a batch that has `batch_bytes`. `registry` is `None` until the copy is loaded.
+    /// Prepares the validation of a batch of `batch_bytes` bytes. `registry` is `None` until `_schemas` is
+    /// loaded.
     pub fn new(
         registry: Option<&'a Registry>,
         freshness: Freshness,
@@ -80,12 +87,12 @@ impl<'a> Validation<'a> {
         }
     }
 
-    /// Returns the results of the last pass. `None` unless that pass has judged the batch.
+    /// Returns the results of the last pass, or `None` if that pass did not reach a final result.
     pub fn findings(&self) -> Option<&Findings> {
         self.findings.are_final.then_some(&self.findings)
     }
 
-    /// True if the last pass has ended at a limit of work or memory, although it could take long.
+    /// True if the last pass hit a work or memory limit even though it was a long pass.
     pub fn is_too_large(&self) -> bool {
         self.stop == Some(Stop::TooMuchWork) && self.budget.may_take_long
     }
@@ -139,7 +146,7 @@ impl Field {
         if self.is_key { "key" } else { "value" }
     }
 
-    /// Returns the facts about an envelope's schema.
+    /// Returns the lookup result for an envelope's schema, from the batch's cache if possible.
     fn find(
         &mut self,
         envelope: &Envelope<'_>,
@@ -156,7 +163,8 @@ impl Field {
             Some(at) => &self.known[at],
             None => {
                 let known = lookup.find(self.noun(), self.rules, envelope, room, budget)?;
-                // Parsed schemas may have left the cache, and then no other limit counts them.
+                // Limit the memory of these parsed schemas, because nothing else accounts for them once they
+                // are evicted from the shared cache.
                 let held: usize = self.known.iter().map(Known::bytes).sum();
                 if self.known.len() == MAX_KNOWN || held > lookup.max_held_bytes() {
                     self.known.clear();
@@ -188,7 +196,8 @@ impl Inspector for Validation<'_> {
         self.budget = Budget::new(may_take_long);
         self.stop = None;
         self.findings.clear();
-        // A quick pass must not find a schema whose payloads only a long pass may check.
+        // Clear the lookup results, so that a quick pass cannot reuse a schema whose payloads may only be
+        // checked in a long pass.
         self.fields.iter_mut().flatten().for_each(|field| field.known.clear());
     }
 

@@ -11,7 +11,7 @@ use crate::{
     subject,
 };
 
-/// Hashes of a schema's text as our printers give it. They spare most parsing in a lookup.
+/// Hashes of a schema's text as Ottla prints it. They let a search skip most versions without parsing them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fingerprints {
     pub(crate) stored: u32,
@@ -27,9 +27,9 @@ pub(crate) struct Version {
     /// The timestamp of its record, in milliseconds.
     pub(crate) timestamp: i64,
     pub(crate) content: Arc<Content>,
-    /// The members of its record that we do not know. A soft deletion writes them again.
+    /// The record's JSON members that we do not recognize, kept so that a soft deletion preserves them.
     pub(crate) unknown: Option<Box<str>>,
-    /// The result of the first lookup that has parsed the schema. `None` if it cannot be parsed.
+    /// Computed by the first search that parses the schema. Holds `None` if it cannot be parsed.
     pub(crate) fingerprints: OnceLock<Option<Fingerprints>>,
 }
 
@@ -47,7 +47,7 @@ impl Version {
         }
     }
 
-    /// Reads the value of a record, whose id is taken already. It does not parse the schema.
+    /// Reads the value of a record, from which the caller has already taken the id. The schema is not parsed.
     pub(crate) fn read(key: &Key, id: i32, timestamp: i64, mut value: Members<'_>) -> Option<Self> {
         value.take_raw("subject");
         value.take_raw("version");
@@ -84,12 +84,12 @@ impl Version {
         self.key().record(value.end())
     }
 
-    /// Returns the answer to a registration.
+    /// Returns the response body for a registration.
     pub(crate) fn registered(&self) -> String {
         self.body(Object::new().raw("id", &self.id).raw("version", &self.number), &self.content.text).end()
     }
 
-    /// Returns the answer to a read. `text` is the schema in the wanted form.
+    /// Returns the response body for a read. `text` is the schema in the requested form.
     pub(crate) fn shown(&self, text: &str) -> Object {
         self.body(self.head(), text).raw("ts", &self.timestamp).raw("deleted", &self.is_deleted)
     }

@@ -1,4 +1,4 @@
-//! Finds the target of a `$ref` among the given documents. No address is ever opened.
+//! Resolves a `$ref` within the schema and its referenced documents. A URI ("address") is never fetched.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use ottla_schema_format::{Invalid, json::Json, limits::Steps};
 
 use crate::graph::BYTES_PER_STEP;
 
-/// The keywords whose members are subschemas under names of the user's choice.
+/// The keywords whose members are subschemas with user-defined names.
 const MAPS: [&str; 6] =
     ["properties", "patternProperties", "definitions", "$defs", "dependencies", "dependentSchemas"];
 /// The keywords that hold data, in which `$id` means nothing.
@@ -21,7 +21,7 @@ struct Resource<'a> {
     draft: u16,
 }
 
-/// A subschema, and the number of the resource that has it.
+/// A subschema, and the index of the resource that contains it.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'a> {
     pub(crate) json: &'a Json,
@@ -32,15 +32,15 @@ pub(crate) struct Place<'a> {
 pub(crate) struct Addresses<'a> {
     resources: Vec<Resource<'a>>,
     by_root: HashMap<*const Json, usize>,
-    /// Resources by document and address. Without a document, the key holds for all.
+    /// Resources by document and URI. An entry without a document is visible from all documents.
     by_address: HashMap<(Option<usize>, String), usize>,
     anchors: HashMap<(usize, &'a str), &'a Json>,
-    /// The members of the objects that pointers have passed through.
+    /// An index of the members of each object that a JSON pointer has passed through.
     members: HashMap<*const Json, HashMap<&'a str, &'a Json>>,
 }
 
 impl<'a> Addresses<'a> {
-    /// Takes the documents with their names. The first is the schema itself.
+    /// Indexes the named documents. The first one is the schema itself.
     pub(crate) fn new(documents: &[(&str, &'a Json)], steps: &mut Steps) -> Result<Self, Invalid> {
         let mut all = Self::default();
         for (document, &(name, root)) in documents.iter().enumerate() {
@@ -58,7 +58,7 @@ impl<'a> Addresses<'a> {
         Ok(all)
     }
 
-    /// Notes the ids and anchors in a subschema. Of two equal ones, the first counts.
+    /// Collects the ids and anchors in a subschema. If one is duplicated, the first occurrence wins.
     fn collect(&mut self, mut place: Place<'a>, steps: &mut Steps) -> Result<(), Invalid> {
         steps.take(1)?;
         let members = match place.json {
@@ -105,7 +105,7 @@ impl<'a> Addresses<'a> {
         number
     }
 
-    /// Returns the root of a resource. That of the schema itself has the number 0.
+    /// Returns the root of a resource. Resource 0 is the schema itself.
     pub(crate) fn root(&self, resource: usize) -> Place<'a> {
         Place { json: self.resources[resource].root, resource }
     }
@@ -114,7 +114,7 @@ impl<'a> Addresses<'a> {
         self.resources[place.resource].draft
     }
 
-    /// Returns the place of a value directly within `outer`.
+    /// Returns the location of `json`, which is a direct child of `outer`.
     pub(crate) fn within(&self, outer: Place<'a>, json: &'a Json) -> Place<'a> {
         Place {
             json,
@@ -134,7 +134,8 @@ impl<'a> Addresses<'a> {
         steps.take((base.address.len() + reference.len()) / BYTES_PER_STEP)?;
         let fragment = without_percents(fragment);
         if address.is_empty() {
-            // Generators give subschemas an `$id`, and still point from the document's root.
+            // Schema generators give subschemas an `$id` but still write pointers relative to the document's
+            // root, so fall back to that.
             let document = base.document;
             return Ok(self.descend(from.resource, &fragment).or_else(|| self.descend(document, &fragment)));
         }
@@ -146,7 +147,8 @@ impl<'a> Addresses<'a> {
 
     /// Returns the target of `$dynamicRef` or `$recursiveRef`, given the target that a `$ref` would have.
     ///
-    /// The outermost resource with the same anchor takes its place. Only the schema's root is looked at.
+    /// The outermost resource with the same anchor replaces that target. Only the schema's root is considered
+    /// as such a resource.
     pub(crate) fn outermost(&mut self, target: Place<'a>, reference: &str) -> Place<'a> {
         let anchor = reference.split_once('#').unwrap_or_default().1;
         let Some(outer) = self.descend(0, anchor) else { return target };
@@ -157,7 +159,7 @@ impl<'a> Addresses<'a> {
         if is_anchor(target.json) && is_anchor(outer.json) { outer } else { target }
     }
 
-    /// Returns a member of an object or an item of an array, without a look at all others.
+    /// Returns a member of an object or an item of an array, without a linear search.
     fn member(&mut self, json: &'a Json, key: &str) -> Option<&'a Json> {
         match json {
             Json::Array(items) => items.get(key.parse::<usize>().ok()?),
@@ -198,14 +200,14 @@ pub(crate) fn draft_at(address: &str) -> Option<u16> {
     }
 }
 
-/// Splits an address into its scheme with the host, and its path.
+/// Splits a URI into its origin (scheme and host) and its path.
 fn split_origin(address: &str) -> (&str, &str) {
     let scheme = address.find([':', '/']).filter(|at| address[*at..].starts_with(':')).map_or(0, |at| at + 1);
     let host = address[scheme..].strip_prefix("//").map(|rest| 2 + rest.find('/').unwrap_or(rest.len()));
     address.split_at(scheme + host.unwrap_or(0))
 }
 
-/// Resolves an address against a base. The base may be relative, as the names of references are.
+/// Resolves a URI against a base. The base may itself be relative, as reference names are.
 fn join(base: &str, address: &str) -> String {
     let (base_origin, base_path) = split_origin(base);
     let (origin, path) = match split_origin(address) {
@@ -231,7 +233,7 @@ fn join(base: &str, address: &str) -> String {
     origin + &segments.join("/")
 }
 
-/// Decodes `%20` and the like. Any other percent sign stays.
+/// Decodes percent escapes such as `%20`. Any other percent sign is kept.
 fn without_percents(text: &str) -> String {
     let mut pieces = text.split('%');
     let mut bytes = Vec::from(pieces.next().unwrap_or_default());

@@ -2,7 +2,8 @@
 
 use crate::{graph::Part, value::Kind};
 
-/// A lower bound. An upper bound is a lower bound of the negative. Of two bounds, the greater is the tighter.
+/// A lower bound. An upper bound is stored as a lower bound of the negated value, so that the greater of two
+/// bounds is always the tighter one.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(crate) struct Bound {
     pub(crate) number: f64,
@@ -27,7 +28,8 @@ pub(crate) fn sign(keyword: &str) -> f64 {
     if keyword.starts_with("max") || keyword == "exclusiveMaximum" { -1.0 } else { 1.0 }
 }
 
-/// Returns the bounds that a subschema sets for a kind: of the number itself, or of the length.
+/// Returns the bounds that a subschema sets for values of this kind: on the value for numbers, otherwise on
+/// the length.
 pub(crate) fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
     let keywords: &[&str] = match kind {
         Kind::Null | Kind::Boolean => &[],
@@ -39,7 +41,7 @@ pub(crate) fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'stat
     keywords.iter().filter_map(move |keyword| Some((*keyword, *part.rules.limits.get(keyword)?)))
 }
 
-/// Returns a bound of a subschema that this number or length is beyond.
+/// Returns a bound of the subschema that this number or length violates.
 pub(crate) fn broken(part: Part<'_>, kind: Kind, measure: f64) -> Option<(&'static str, f64)> {
     bounds(part, kind).find(|(keyword, n)| Bound::inclusive(measure * sign(keyword)) < Bound::of(keyword, *n))
 }

@@ -1,7 +1,9 @@
-//! Checks a payload against a graph. Each subschema ends at its first failure.
+//! Validates a payload against a schema graph. Evaluation of a subschema stops at its first failure.
 //!
-//! An unchecked pattern is *guessed* to be in the payload's favour. So a failure is always sure, but a
-//! success may not be. `not`, `if`, `oneOf`, `maxContains` and `unevaluated…` act only on sure ones.
+//! Some patterns cannot be evaluated (see the `pattern` module), and their result is *guessed* in the
+//! payload's favor. A failure is therefore always certain, but a success may not be. `not`, `if`, `oneOf`,
+//! `maxContains` and `unevaluated…` can turn a subschema's success into a failure, so they act only on
+//! certain successes.
 
 mod failure;
 mod members;
@@ -23,15 +25,17 @@ use crate::{
 
 /// The steps that each payload may take, whatever its size.
 const BASE_STEPS: usize = 20_000;
-/// The further steps for each byte of a payload, up to `MAX_STEPS`. A payload that needs more is refused.
+/// Additional steps per byte of the payload, up to `MAX_STEPS` in total. A payload that needs more is
+/// refused.
 const STEPS_PER_BYTE: usize = 64;
 /// The steps of applying one subschema to one value.
 const VISIT_STEPS: usize = 3;
 /// The steps of `multipleOf`.
 const DIVISION_STEPS: usize = 4;
-/// Maximum number of subschemas that are applied within each other. A payload that needs more is refused.
+/// Maximum nesting depth of applied subschemas. A payload that needs more is refused.
 const MAX_NESTING: usize = 64;
-/// From 2^53 on, different integers round to the same double. A number that rounds to its bound is a guess.
+/// From 2^53 on, different integers round to the same double. If such a number equals its bound after
+/// rounding, the result is a guess.
 const FIRST_ROUNDED: f64 = 9_007_199_254_740_992.0;
 
 type Outcome<'a, T = ()> = Result<T, Box<Failure<'a>>>;
@@ -46,20 +50,20 @@ pub(crate) fn check(graph: &Graph, payload: &Item<'_>, bytes: usize) -> Result<(
 /// The result of a subschema whose failure does not end the check.
 enum Verdict<'a> {
     Fits,
-    /// It fits if the guesses are right.
+    /// The value matches if the guesses are right.
     MayFit,
     Fails(Box<Failure<'a>>),
 }
 
 /// The state of one check.
 ///
-/// Its functions get `seen`, which tells for each item or member whether a subschema has evaluated it.
-/// That is empty unless a keyword `unevaluated…` needs it.
+/// The `seen` parameter of its methods tracks, for each item or member of the value, whether a subschema has
+/// evaluated it. It is empty unless an `unevaluated…` keyword needs it.
 struct Check {
     steps: Steps,
     matcher: Matcher,
     depth: usize,
-    /// The number of guesses, apart from those in branches that have failed.
+    /// The number of guesses so far, excluding those in failed branches.
     guesses: usize,
 }
 
@@ -167,7 +171,8 @@ impl<'a> Check {
         Ok(Some(self.matcher.is_match(pattern, text)))
     }
 
-    /// Applies the subschemas for the value itself.
+    /// Applies the in-place subschemas: those that apply to the value itself rather than to its items or
+    /// members.
     fn in_place(&mut self, part: Part<'a>, value: &'a Item<'a>, seen: &mut [bool]) -> Outcome<'a> {
         for edges in part.node().in_place().chunk_by(|a, b| a.role == b.role) {
             self.take(edges.len())?;
@@ -201,7 +206,8 @@ impl<'a> Check {
         Ok(())
     }
 
-    /// Checks `anyOf` or `oneOf`. If all branches fail, it prefers the reason of one with the value's type.
+    /// Checks `anyOf` or `oneOf`. If all branches fail, it prefers to report a branch that allows the value's
+    /// type.
     fn branches(
         &mut self,
         part: Part<'a>,

@@ -1,8 +1,9 @@
-//! Proves that a reader's schema accepts all data of a writer's schema.
+//! Checks compatibility by proving that the reader's schema accepts all data that the writer's schema allows.
 //!
 //! The writer's data is split into [`Case`]s, and each rule of the reader must follow from each case. A rule
-//! that cannot be proven is a problem. Two changes pass with a warning, because the original accepts them:
-//! a new required property with a default, and branches of `oneOf` that may overlap.
+//! that cannot be proven is reported as an incompatibility. Two changes pass with only a warning, because
+//! Confluent Schema Registry accepts them: a new required property with a default, and branches of `oneOf`
+//! that may overlap.
 
 mod arrays;
 mod branches;
@@ -26,9 +27,9 @@ use crate::{
     value::{Kind, shown},
 };
 
-/// Maximum nesting of branches within a comparison. A deeper one is a problem.
+/// Maximum nesting of branches within a comparison. Deeper nesting is reported as an incompatibility.
 const MAX_NESTING: usize = 120;
-/// The steps of noting a pair of subschemas, with its path.
+/// The steps charged for storing a pair of subschemas with its path.
 const PAIR_STEPS: usize = 8;
 
 pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usize) -> Comparison {
@@ -57,11 +58,11 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usi
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Problems are noted, and the work goes on.
+    /// Records each problem and continues.
     Report,
     /// The first problem ends the attempt.
     Attempt,
-    /// The same, without any leniency. Within `not` and `if`, leniency would have the opposite effect.
+    /// Like `Attempt`, but without any leniency, which would have the opposite effect inside `not` and `if`.
     Exact,
 }
 
@@ -73,7 +74,7 @@ enum Stop {
 
 type Outcome<T = ()> = Result<T, Stop>;
 
-/// The claim that `reader` accepts each value that fits all of `writer`.
+/// The claim that `reader` accepts every value that matches all subschemas in `writer`.
 struct Claim<'a> {
     reader: Part<'a>,
     writer: Vec<Part<'a>>,
@@ -89,11 +90,13 @@ struct Comparer<'a> {
     steps: Steps,
     matcher: Matcher,
     nesting: usize,
-    /// The place in the data, for messages.
+    /// The path to the current value in the data, for messages.
     path: String,
-    /// Claims about inner values wait here, so that long chains of references need no stack.
+    /// Claims about nested values are queued here, so that long chains of references do not cause deep
+    /// recursion.
     waiting: VecDeque<Claim<'a>>,
-    /// Claims that are proven or waiting. They count as true, which ends cycles.
+    /// Claims that are proven or queued. They are assumed to be true, so that the proof terminates for
+    /// recursive schemas.
     assumed: HashSet<ClaimKey>,
     assumed_in_order: Vec<ClaimKey>,
     failed: HashSet<ClaimKey>,
@@ -126,7 +129,8 @@ impl<'a> Comparer<'a> {
         if self.result.problems.len() < MAX_FINDINGS { Ok(()) } else { Err(Stop::Mismatch) }
     }
 
-    /// Accepts a change that the original accepts, although some old data may not fit.
+    /// Accepts a change with a warning, because Confluent Schema Registry accepts it although some old data
+    /// may not match.
     fn exception(&mut self, finding: &str) -> Outcome {
         self.take(PAIR_STEPS)?;
         if self.mode == Mode::Exact {
@@ -174,7 +178,8 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
-    /// True if `proof` and all its claims hold. A failed attempt leaves no assumption and no warning.
+    /// True if `proof` and all the claims that it adds hold. A failed attempt rolls back its assumptions and
+    /// warnings.
     fn attempt(&mut self, mode: Mode, proof: &dyn Fn(&mut Self) -> Outcome) -> Outcome<bool> {
         self.take(PAIR_STEPS)?;
         let outer_mode = self.mode;
@@ -197,7 +202,8 @@ impl<'a> Comparer<'a> {
         Ok(false)
     }
 
-    /// Runs `work` one level deeper. Each recursion passes through here.
+    /// Runs `work` one nesting level deeper. All recursion goes through this function, which limits its
+    /// depth.
     fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
         self.take(1)?;
         if self.nesting == MAX_NESTING {
@@ -236,7 +242,7 @@ impl<'a> Comparer<'a> {
         })
     }
 
-    /// Proves that `reader` accepts those values of a case that also fit all of `more`.
+    /// Proves that `reader` accepts those values of a case that also match all subschemas in `more`.
     fn accepts_within(&mut self, reader: Part<'a>, case: &Case<'a>, more: &[Part<'a>]) -> Outcome {
         let cases = self.cases(&[&case.parts, more].concat(), Some(case))?;
         cases.iter().try_for_each(|case| self.accepts(reader, case))

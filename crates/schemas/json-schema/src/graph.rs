@@ -1,4 +1,5 @@
-//! A schema with its references as one graph, in the terms of draft 2020-12 and without annotations.
+//! The internal form of a schema and its references: one graph of subschemas, normalized to the keywords of
+//! draft 2020-12 and without annotations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,7 +96,7 @@ pub(crate) struct Node {
     /// Sorted by role and name. Lists keep their order.
     pub(crate) edges: Vec<Edge>,
     pub(crate) has_default: bool,
-    /// The steps that it takes to go through the rules once.
+    /// The cost in steps of one pass over the rules.
     pub(crate) weight: usize,
 }
 
@@ -114,7 +115,7 @@ impl Node {
         edges.binary_search_by(|edge| edge.name.as_str().cmp(name)).ok().map(|at| &edges[at])
     }
 
-    /// True if the node has no keyword that matters.
+    /// True if the node has no constraints.
     pub(crate) fn accepts_all(&self) -> bool {
         self.edges.is_empty() && self.rules == Rules::default()
     }
@@ -131,13 +132,14 @@ impl Node {
 pub(crate) struct Graph {
     /// The first one is the root.
     pub(crate) nodes: Vec<Node>,
-    /// For each node, the node with its meaning. That is another one if it has nothing but a `$ref`.
+    /// For each node, the node to use in its place: itself, or the final target if it consists only of a
+    /// `$ref`.
     meanings: Vec<usize>,
     pub(crate) patterns: Patterns,
 }
 
 impl Graph {
-    /// Refuses chains that are endless or too long.
+    /// Builds the graph. Fails if a chain of in-place subschemas is cyclic or too long.
     pub(crate) fn new(mut nodes: Vec<Node>) -> Result<Self, Invalid> {
         nodes.iter_mut().for_each(Node::finish);
         let mut lengths = vec![0; nodes.len()];
@@ -160,7 +162,8 @@ impl Graph {
     }
 }
 
-/// Finds the meaning of a node, and the length of the longest chain that begins there.
+/// Computes a node's entry in `meanings`, and the length of the longest chain of in-place subschemas that
+/// starts at it.
 fn follow(
     nodes: &mut [Node],
     id: usize,
@@ -193,7 +196,7 @@ fn follow(
     Ok(())
 }
 
-/// A node together with its graph.
+/// A handle to a subschema: a node together with its graph.
 #[derive(Clone, Copy)]
 pub(crate) struct Part<'a> {
     pub(crate) graph: &'a Graph,
@@ -205,7 +208,7 @@ impl<'a> Part<'a> {
         &self.graph.nodes[self.id]
     }
 
-    /// Returns a key that tells the nodes of all graphs apart.
+    /// Returns a key that identifies the node, even among the nodes of other graphs.
     pub(crate) fn identity(self) -> *const Node {
         self.node()
     }

@@ -1,7 +1,7 @@
-//! JSON Schemas and their payloads, for the schema registry.
+//! JSON Schema support for the schema registry: parsing, compatibility checks and payload validation.
 //!
-//! `read` turns the documents of any draft into one `graph` without addresses. `compare` works on two such
-//! graphs, and `check` on a graph and a `payload`.
+//! `read` turns the documents of any draft into one `graph` in which all references are resolved. `compare`
+//! checks the compatibility of two such graphs, and `check` validates a `payload` against one.
 
 mod addresses;
 mod bounds;

@@ -1,12 +1,14 @@
-//! The keyword `multipleOf`. A division of doubles would find that 19.99 is no multiple of 0.01.
+//! Evaluates `multipleOf` in decimal arithmetic, because floating-point division would find that 19.99 is not
+//! a multiple of 0.01.
 
 use std::{fmt::LowerExp, iter::successors};
 
-/// True if a number is a multiple of the divisor, when both are written with their fewest digits.
+/// True if `number` is a multiple of `divisor`, taking each as its shortest decimal representation.
 pub(crate) fn is_multiple(number: impl LowerExp, divisor: f64) -> bool {
     let number = Decimal::of(number);
     let divisor = Decimal::of(divisor);
-    // Further factors of ten cannot help: 64 bits have fewer than 64 factors of two or five.
+    // More than 64 factors of ten cannot change the result, because a 64-bit divisor has fewer than 64
+    // factors of two or five.
     let tens = (number.exponent - divisor.exponent).min(64);
     let modulus = u128::from(divisor.digits.max(1));
     let rests = successors(Some(u128::from(number.digits) % modulus), |rest| Some(rest * 10 % modulus));
@@ -16,7 +18,7 @@ pub(crate) fn is_multiple(number: impl LowerExp, divisor: f64) -> bool {
 /// The absolute value of a number as it is written: `digits` times ten to the power of `exponent`.
 #[derive(Clone, Copy, Debug)]
 struct Decimal {
-    /// It does not end with 0, unless it is 0.
+    /// Has no trailing zeros, unless it is 0.
     digits: u64,
     exponent: i32,
 }

@@ -1,7 +1,8 @@
-//! Regular expressions of schemas, with a known cost.
+//! Compiles and matches the regular expressions in schemas, at a bounded cost.
 //!
-//! Matching takes linear time, so look-around and backreferences are not available. A pattern that needs
-//! them, or exceeds a limit, is *unchecked*: the schema is accepted, and no payload fails because of it.
+//! The engine matches in linear time, so it does not support look-around or backreferences. A pattern that
+//! needs them or exceeds a limit is *unchecked*: the schema is accepted, and no payload is rejected because
+//! of that pattern.
 
 use std::collections::{HashMap, HashSet};
 
@@ -29,17 +30,17 @@ const MAX_STATES: usize = 100_000;
 const MAX_COMPILED_BYTES: usize = 4 << 20;
 /// The bytes of a compiled pattern besides its states.
 const BASE_BYTES: usize = 1 << 10;
-/// One step prepares a matcher for this many states.
+/// Allocating a matcher's memory costs one step per this many NFA states.
 const STATES_PER_STEP: usize = 64;
-/// One step moves this many positions of a pattern over one byte.
+/// Matching one byte costs one step per this many active positions in the pattern.
 const POSITIONS_PER_STEP: usize = 8;
 
 pub(crate) struct Pattern {
     /// The other engines of the library are faster, but their caches grow with the texts.
     pub(crate) engine: PikeVM,
-    /// The result of [`width`].
+    /// The maximum number of positions that are active at once, as computed by [`width`].
     positions: usize,
-    /// The bytes after which a match has ended or failed.
+    /// The maximum number of bytes that matching reads before it succeeds or fails.
     reach: usize,
 }
 
@@ -65,7 +66,7 @@ impl Matcher {
 pub(crate) struct Patterns(HashMap<String, Pattern>);
 
 impl Patterns {
-    /// Compiles patterns. Those beyond its steps are unchecked.
+    /// Compiles the patterns. Those that exceed a limit are left unchecked.
     pub(crate) fn new(texts: &mut dyn Iterator<Item = &str>) -> Self {
         let mut known = HashSet::new();
         let mut states_left = MAX_STATES;
@@ -88,7 +89,7 @@ impl Patterns {
     }
 }
 
-/// True if a pattern has an error in every dialect.
+/// True if a pattern has unbalanced brackets, which is a syntax error in every regex dialect.
 pub(crate) fn is_broken(text: &str) -> bool {
     let is_fatal = |error: ast::Error| {
         matches!(error.kind(), ErrorKind::GroupUnclosed | ErrorKind::GroupUnopened | ErrorKind::ClassUnclosed)
@@ -105,28 +106,31 @@ fn compile(text: &str, states_left: &mut usize, steps: &mut Steps) -> Option<Pat
     *states_left = states_left.checked_sub(size.states)?;
     let is_anchored = tree.properties().look_set_prefix().contains(Look::Start);
     let reach = if is_anchored { tree.properties().maximum_len() } else { None };
-    // With captures, the memory of a match would grow with the groups times the states.
+    // With captures, matching would need memory proportional to the number of groups times the number of
+    // states.
     let config = Config::new().which_captures(WhichCaptures::None).nfa_size_limit(Some(MAX_COMPILED_BYTES));
     let engine = PikeVM::new_from_nfa(Compiler::new().configure(config).build_from_hir(&tree).ok()?).ok()?;
     let positions = width(&tree, &mut if is_anchored { 1 } else { usize::MAX });
     Some(Pattern { engine, positions, reach: reach.unwrap_or(usize::MAX) })
 }
 
-/// Returns the most positions at which a match can be at once. That is few for `^.{1,1000}$`.
+/// Returns an upper bound for the number of positions in the pattern that are active at once during matching.
+/// It is small even for a long repetition such as `^.{1,1000}$`.
 ///
-/// `starts` is the number of places in a text where `tree` can begin. It becomes that for the next part.
+/// On entry, `starts` is the number of offsets in the text at which `tree` can begin. On return, it is that
+/// number for whatever follows `tree`.
 fn width(tree: &Hir, starts: &mut usize) -> usize {
     match tree.kind() {
         HirKind::Concat(parts) => parts.iter().map(|part| width(part, starts)).fold(1, usize::saturating_add),
         HirKind::Literal(_) | HirKind::Class(_) => Size::of(tree).positions,
         HirKind::Repetition(Repetition { min, max, sub, .. }) if matches!(sub.kind(), HirKind::Class(_)) => {
-            // From each start, a match has reached exactly one copy of the class.
+            // For each start offset, exactly one of the repeated copies of the class is active.
             let positions = Size::of(tree).positions.min(starts.saturating_mul(2));
             *starts = starts.saturating_add(max.map_or(usize::MAX, |max| (max - min) as usize));
             positions
         }
         HirKind::Alternation(_) | HirKind::Repetition(Repetition { max: Some(1), .. }) => {
-            // Each branch can begin only where the whole can.
+            // Each branch has the same start offsets as the whole expression.
             let before = *starts;
             *starts = before.saturating_add(tree.properties().maximum_len().unwrap_or(usize::MAX));
             let branches = tree.kind().subs().iter();
@@ -139,7 +143,8 @@ fn width(tree: &Hir, starts: &mut usize) -> usize {
     }
 }
 
-/// Rewrites JavaScript's syntax for the crate regex. Returns `None` where dialects disagree.
+/// Translates JavaScript's regex syntax to that of the `regex` crate. Returns `None` for constructs on which
+/// dialects disagree.
 fn translate(text: &str) -> Option<String> {
     const SPACES: &str = r"\t-\r \xA0\x{FEFF}\x{2028}\x{2029}\p{Zs}";
     const SHORT_CLASSES: [&str; 6] = [r"\d", r"\D", r"\w", r"\W", r"\s", r"\S"];
@@ -177,9 +182,11 @@ fn translate(text: &str) -> Option<String> {
     Some(out)
 }
 
-/// Returns the text after a `(`, without a group's name or `?:`. Returns `None` for look-around and flags.
+/// Takes the text after a `(`, and skips a group name or `?:`. Returns `None` for look-around and inline
+/// flags.
 ///
-/// Flags are Java's alone, and `(?i)` takes milliseconds for each large class.
+/// Inline flags are Java syntax, not JavaScript, and `(?i)` takes milliseconds to compile for each large
+/// class.
 fn group_content(rest: &str) -> Option<&str> {
     let Some(special) = rest.strip_prefix('?') else { return Some(rest) };
     special.strip_prefix(':').or_else(|| {
@@ -188,12 +195,13 @@ fn group_content(rest: &str) -> Option<&str> {
     })
 }
 
-/// The size of a pattern whose repetitions are written out.
+/// The size of a pattern with its repetitions unrolled.
 #[derive(Clone, Copy)]
 struct Size {
-    /// Characters, classes and branches. A match may be at all of them at once.
+    /// The number of characters, classes and branches, all of which may be active at once.
     positions: usize,
-    /// The same in ranges of bytes, of which a class beyond ASCII has many. Memory grows with them.
+    /// The same, but counted in byte ranges, of which a non-ASCII class has many. Memory use grows with this
+    /// number.
     states: usize,
 }
 

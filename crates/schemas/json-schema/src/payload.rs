@@ -1,4 +1,4 @@
-//! The text of a payload, and its values.
+//! Parses a JSON payload into a compact tree of values, with limits on its depth and size.
 
 use std::{borrow::Cow, fmt};
 
@@ -14,7 +14,7 @@ use crate::{
 /// Maximum number of values and keys in a payload. One with more is refused, which bounds its memory.
 pub(crate) const MAX_VALUES: usize = 200_000;
 
-/// A value of a payload, in 24 bytes. serde_json's own value takes over 600 bytes for each object.
+/// A value in a payload. It takes 24 bytes, whereas `serde_json::Value` takes over 600 bytes for each object.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) enum Item<'a> {
     Null,
@@ -22,7 +22,7 @@ pub(crate) enum Item<'a> {
     Number(Number),
     String(Cow<'a, str>),
     Array(Box<[Self]>),
-    /// Keys with their values, in the order of the keys. A repeated key has its last value.
+    /// Key-value pairs, sorted by key. If a key is repeated, its last value wins.
     Object(Box<[[Self; 2]]>),
 }
 
@@ -67,7 +67,7 @@ impl Item<'_> {
         members.binary_search_by(|[key, _]| key.text().cmp(name)).ok().map(|at| &members[at][1])
     }
 
-    /// Compares this with a schema's value. The work depends only on the size of that one.
+    /// Compares this with a value from a schema. The work depends only on the size of the schema's value.
     pub(crate) fn equals(&self, other: &Value) -> bool {
         match (self, other) {
             (Self::Null, Value::Null) => true,
@@ -193,10 +193,10 @@ pub(crate) fn parse(payload: &[u8]) -> Result<Item<'_>, Invalid> {
         )));
     }
     serde_json::from_slice(payload)
-        .map_err(|error| Invalid(format!("The payload is no valid JSON: {error}.")))
+        .map_err(|error| Invalid(format!("The payload is not valid JSON: {error}.")))
 }
 
-/// Returns valid JSON without its white space. Keys keep their order, and numbers their digits.
+/// Strips the whitespace from valid JSON, preserving the order of keys and the digits of numbers.
 pub(crate) fn compact(json: &[u8]) -> Vec<u8> {
     let mut compact = Vec::with_capacity(json.len());
     scan(json, |byte, is_outside| {

@@ -1,4 +1,4 @@
-//! The printed forms of a schema. They equal the original's, because a GUID is the hash of the text.
+//! Prints a schema exactly as Confluent Schema Registry does, because a GUID is a hash of the printed text.
 
 use ottla_schema_format::json::Json;
 
@@ -16,7 +16,7 @@ pub(crate) fn rewrite_numbers(json: &mut Json) {
     }
 }
 
-/// Returns `None` for an exponent that Java cannot hold.
+/// Returns `None` if the exponent is out of range for `BigDecimal`.
 fn as_in_java(text: &str) -> Option<String> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -40,7 +40,7 @@ fn as_in_java(text: &str) -> Option<String> {
     })
 }
 
-/// Sorts the keys of all objects in Java's order, which is that of UTF-16.
+/// Sorts the keys of all objects by UTF-16 code units, as Java does.
 pub(crate) fn sort_keys(json: &mut Json) {
     match json {
         Json::Array(items) => items.iter_mut().for_each(sort_keys),

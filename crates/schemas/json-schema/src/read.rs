@@ -1,7 +1,7 @@
-//! Reads the keywords of all drafts into a graph, and refuses those of the wrong shape.
+//! Reads a schema of any draft into a graph, and rejects keywords whose values have the wrong shape.
 //!
-//! The drafts' meta-schemas would refuse schemas that are in use: with look-around in a pattern, or with
-//! `<` in a `$ref`. Definitions that the schema does not use are not read.
+//! Schemas are not validated against the drafts' meta-schemas, which would reject some that are in real use,
+//! such as those with look-around in a pattern or with `<` in a `$ref`. Unused definitions are not read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -42,7 +42,7 @@ pub(crate) fn graph(schema: &Json, references: &[Referenced<'_>]) -> Result<Grap
     let mut parsed = Vec::new();
     for Referenced { name, text } in references {
         steps.take(1 + (name.len() + text.len()) / PARSED_PER_STEP)?;
-        let failed = |error| Invalid(format!("The reference \"{}\" is no JSON Schema. {error}", shown(name)));
+        let failed = |error| Invalid(format!("The reference \"{}\" is not valid JSON. {error}", shown(name)));
         parsed.push((*name, Json::parse(text).map_err(failed)?));
     }
     let mut documents = vec![("", schema)];
@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
         if draft < 2019
             && let Some(reference) = json.get("$ref")
         {
-            // These drafts ignore the keywords beside it.
+            // Drafts before 2019-09 ignore all keywords next to `$ref`.
             return self.reference("$ref", reference);
         }
         for (key, value) in members.iter().filter(|(key, _)| is_in_draft(key, draft)) {
@@ -274,7 +274,8 @@ impl<'a> Reader<'a> {
                 let target = self.addresses.outermost(target, reference);
                 self.id_of(target, reference)?
             }
-            // A value that is itself a schema is not checked.
+            // A reference to a meta-schema means that the value is itself a schema. Such a value is not
+            // validated.
             None if draft_at(reference).is_some() => self.add(Node::default())?,
             None => {
                 return Err(Invalid(format!(

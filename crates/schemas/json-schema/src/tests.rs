@@ -1,4 +1,4 @@
-//! Tests through the interface of the formats.
+//! Tests of this crate through the `Schema` trait that all formats share.
 
 mod compatibility;
 mod generated;
@@ -46,7 +46,8 @@ fn list(count: usize, each: impl Fn(usize) -> String) -> String {
     (0..count).map(each).collect::<Vec<_>>().join(",")
 }
 
-/// boon on a schema as it is written. It shares no code with this crate.
+/// An independent validator (the `boon` crate), applied to the schema's original text. It shares no code with
+/// this crate.
 struct Oracle(boon::Schemas, boon::SchemaIndex);
 
 impl Oracle {

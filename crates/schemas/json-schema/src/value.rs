@@ -1,4 +1,4 @@
-//! Facts about single JSON values: their kind and their equality.
+//! Helpers for individual JSON values: their kind and their equality.
 
 use ottla_schema_format::json::Json;
 use serde_json::{Number, Value};
@@ -69,7 +69,8 @@ pub(crate) fn float(number: &Number) -> f64 {
     number.as_f64().unwrap_or_default()
 }
 
-/// Returns a finite double as a number. 1.0 and 1 are the same value, so they must be equal and print alike.
+/// Converts a finite double to a JSON number. Whole numbers become integers, because 1.0 and 1 are the same
+/// value and must compare and print the same.
 pub(crate) fn normal(number: f64) -> Option<Number> {
     if number.fract() == 0.0 && number.abs() < 9e18 {
         Some((number as i64).into())
@@ -97,7 +98,7 @@ pub(crate) fn of_json(json: &Json) -> Value {
     }
 }
 
-/// Returns a text that is short enough for a message.
+/// Shortens a text for use in a message.
 pub(crate) fn shown(text: &str) -> String {
     let half = MAX_SHOWN_CHARS / 2;
     match (text.char_indices().nth(half), text.char_indices().nth_back(half)) {

@@ -1,7 +1,8 @@
-//! Waits until the copy has all changes that any node has acknowledged.
+//! Waits until this node's copy of `_schemas` contains every change that any node has acknowledged.
 //!
-//! One task asks the leader for its end, in rounds. Requests share a round, but only one that has begun after
-//! them. The answer to an earlier round could lack a change that their client already knows.
+//! A single task works in rounds: it requests the log's end from the partition leader and waits for the copy
+//! to reach it. Concurrent requests share a round, but only one that began after they arrived, because an
+//! earlier round could miss a change that their client has already seen.
 
 use std::sync::{
     Arc,
@@ -21,7 +22,7 @@ use crate::{
     link::{Place, QUICK_TIMEOUT},
 };
 
-/// The rounds, numbered from 1.
+/// Coordinates the catch-up rounds, which are numbered from 1.
 #[derive(Default)]
 pub(crate) struct Rounds {
     wanted: Notify,
@@ -45,7 +46,7 @@ impl Rounds {
         ended.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Waits until a round is wanted. Returns its number.
+    /// Waits until a request needs a round, and returns the round's number.
     async fn begin(&self) -> u64 {
         self.wanted.notified().await;
         self.begun.fetch_add(1, Ordering::SeqCst) + 1
@@ -57,7 +58,8 @@ impl Rounds {
 }
 
 impl Service {
-    /// Makes one attempt to catch up. Returns the current copy, or the reason with the remedy.
+    /// Makes one attempt to catch up. Returns the up-to-date copy, or an error message that includes the
+    /// remedy.
     pub(crate) async fn catch_up(&self) -> Result<LoadedCopy, String> {
         self.rounds.join().await?;
         self.loaded().ok_or_else(still_reading)
@@ -77,7 +79,7 @@ impl Service {
         }
     }
 
-    /// Waits a few seconds until the copy has the records before `end`.
+    /// Waits up to a few seconds for the copy to apply all records before `end`.
     pub(crate) async fn reach(&self, place: Place, end: Offset) -> Result<(), String> {
         let has_all = |copy: &LoadedCopy| copy.topic == place.topic && copy.position.next >= end;
         let mut copies = self.copy.subscribe();

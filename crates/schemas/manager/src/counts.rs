@@ -4,10 +4,10 @@ use ottla_metrics::{Counter, Labels, Source, Text};
 
 use crate::Service;
 
-/// Counters since the node's start.
+/// Counters since the node started.
 #[derive(Default)]
 pub(crate) struct Counts {
-    /// Responses with a status below 400, below 500, and from 500 on.
+    /// Responses by status class: below 400, 4xx and 5xx.
     responses: [Counter; 3],
     pub(crate) changes: Counter,
     pub(crate) refused_changes: Counter,
@@ -20,7 +20,7 @@ impl Counts {
 }
 
 impl Service {
-    /// Returns the use of the registry's part of the memory budget.
+    /// Returns the bytes that the registry uses of its memory pool.
     pub(crate) fn used_bytes(&self) -> usize {
         let of_copy =
             self.loaded().map_or(0, |copy| copy.registry.stats().bytes + copy.registry.cache_bytes());
@@ -34,18 +34,21 @@ impl Source for Service {
         text.gauge("ottla_schema_registry_loaded", "1 if this node has loaded _schemas")
             .value(u8::from(copy.is_some()));
         let stats = copy.map(|copy| copy.registry.stats()).unwrap_or_default();
-        text.gauge("ottla_schema_registry_subjects", "Subjects, with soft-deleted ones")
+        text.gauge("ottla_schema_registry_subjects", "Subjects, including soft-deleted ones")
             .value(stats.subjects);
-        text.gauge("ottla_schema_registry_versions", "Versions, with soft-deleted ones")
+        text.gauge("ottla_schema_registry_versions", "Versions, including soft-deleted ones")
             .value(stats.versions);
         text.gauge("ottla_schema_registry_skipped_records", "Unknown or unreadable records of _schemas")
             .value(stats.skipped_records);
         text.counter("ottla_schema_registry_changes_total", "Changes that this node has stored")
             .value(self.counts.changes.get());
-        text.counter("ottla_schema_registry_refused_changes_total", "Changes refused for an unsafe cluster")
-            .value(self.counts.refused_changes.get());
+        text.counter(
+            "ottla_schema_registry_refused_changes_total",
+            "Changes refused because of a cluster problem that an operator must fix",
+        )
+        .value(self.counts.refused_changes.get());
         let mut responses =
-            text.counter("ottla_schema_registry_responses_total", "Responses by class of status");
+            text.counter("ottla_schema_registry_responses_total", "Responses by HTTP status class");
         for (status, count) in ["2xx", "4xx", "5xx"].iter().zip(&self.counts.responses) {
             responses.sample(&Labels::new(&[("status", status)]), count.get());
         }

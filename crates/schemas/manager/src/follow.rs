@@ -11,16 +11,16 @@ use tracing::{error, info, warn};
 
 use crate::{Service, TOPIC, link::Place, topic};
 
-/// A copy that was read to the topic's end at least once.
+/// A copy of `_schemas` that has been read to the end of the topic at least once.
 #[derive(Clone)]
 pub(crate) struct LoadedCopy {
     pub(crate) registry: Arc<Registry>,
     pub(crate) topic: TopicId,
-    /// The end of the applied batches. The registry is ahead of it while it applies a response.
+    /// The end of the applied batches. `registry` is ahead of this while a response is being applied.
     pub(crate) position: Position,
 }
 
-/// Returns a request from a copy that ends at `position`.
+/// Builds a request to the leader on behalf of a copy that ends at `position`.
 pub(crate) fn request_at(position: Position, action: SchemasAction) -> OttlaSchemasRequest {
     action.request().with_offset(position.next).with_last_epoch(position.epoch)
 }
@@ -54,8 +54,8 @@ impl Service {
         self.copy.borrow().clone()
     }
 
-    /// Reads the whole topic. A load is never continued after a failure, because compaction may remove the
-    /// tombstones of its first records meanwhile.
+    /// Reads the whole topic. After a failure, the load starts from the beginning, because in the meantime
+    /// compaction may remove the tombstones for records that were already read.
     async fn load(&self, place: Place) -> Result<(), String> {
         let ask = async |request| self.ask_leader(place, request).await.map_err(|failure| failure.reason);
         let mut state = State::default();
@@ -64,7 +64,7 @@ impl Service {
         while position.next < end {
             let response = ask(request_at(position, SchemasAction::Read)).await?;
             let read = VerifiedBatches::verify(batches(response.batches), position, response.next)?;
-            // An unreadable batch is never skipped, because its ids would be given out again.
+            // An unreadable batch is never skipped, because its ids would be assigned again.
             read.for_each(position.next, |_, record| {
                 record.map(|it| state.apply(it.offset, it.timestamp, it.key, it.value))
             })?;
@@ -93,7 +93,7 @@ impl Service {
         }
     }
 
-    /// Waits for new records, and applies them. Drops a copy that the log does not continue.
+    /// Waits for new records and applies them. Discards the copy if the leader's log no longer continues it.
     async fn read_more(&self, place: Place, copy: LoadedCopy) -> Result<(), String> {
         let response = match self.ask_leader(place, request_at(copy.position, SchemasAction::Read)).await {
             Err(failure) if failure.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
@@ -107,7 +107,7 @@ impl Service {
         // One of the missing records may have been a tombstone.
         if read.has_gap {
             info!("Compaction has removed unread records of {TOPIC}, so the schema registry loads it again");
-            // The old copy is only out of date, so it serves lookups until then.
+            // The old copy is stale but otherwise correct, so it keeps serving lookups during the reload.
             return self.load(place).await;
         }
         if read.end != copy.position {

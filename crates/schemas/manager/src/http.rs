@@ -1,4 +1,5 @@
-//! The HTTP side of a request: browsers, the login, the body's memory, and the headers of the response.
+//! The registry's HTTP layer. It blocks writes from web pages, authenticates the client, reserves memory for
+//! bodies, and sets the response headers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,11 +23,11 @@ use crate::{
     rights::User,
 };
 
-/// Bytes of a body that need no reserved memory. The limit of connections accounts for them.
+/// Bodies up to this size need no memory reservation, because the connection limit already accounts for them.
 const SMALL_BODY: usize = 16 << 10;
-/// Longest wait for the memory of a request's body, and then for its bytes. Afterwards, the request fails.
+/// Timeout for reserving memory for a request body, and again for receiving the body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The types that a request's body may have. No form of a web page has one of them.
+/// The accepted content types of a request body. An HTML form cannot send any of them.
 const BODY_TYPES: [&str; 4] =
     [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 
@@ -47,12 +48,14 @@ impl BodyMemory {
         2 * self.half - self.requests.available_permits() - self.responses.available_permits()
     }
 
-    /// Returns the permits for a body. One huge body takes only a part, so that it does not stop all others.
+    /// Returns the number of permits that a body needs. It is capped, so that one huge body cannot block all
+    /// others.
     fn permits(&self, bytes: usize) -> u32 {
         bytes.min(self.half / 2) as u32
     }
 
-    /// Returns a response's bytes, which hold their memory until they are sent. `None` if none is free.
+    /// Wraps a response body so that its memory stays reserved until it is sent. Returns `None` if not enough
+    /// is free.
     fn hold(&self, text: String) -> Option<Bytes> {
         if text.len() <= SMALL_BODY {
             return Some(text.into());
@@ -77,7 +80,8 @@ fn no_memory() -> Response {
     unavailable("Other large requests use all memory of the schema registry. Repeat the request")
 }
 
-/// Returns one handler for all paths. The core has the routes, so each refusal has the API's format.
+/// Returns a single handler for all paths. Routing is left to the core, so that every error has the API's
+/// format.
 pub(crate) fn routes(service: Arc<Service>) -> Router {
     Router::new().fallback(async move |request: extract::Request| {
         let (head, body) = request.into_parts();
@@ -90,9 +94,10 @@ pub(crate) fn routes(service: Arc<Service>) -> Router {
 }
 
 impl Service {
-    /// Checks the sender, and only then reads the body.
+    /// Authenticates the client, and only then reads the body.
     async fn receive(&self, head: &Parts, body: Body) -> Result<Call, Response> {
-        // Browsers name the origin of each such request. They would also add the user's login to it.
+        // Prevents cross-site request forgery: browsers set `Origin` on every such request, and would also
+        // attach the user's credentials.
         if head.method != Method::GET && head.headers.contains_key(header::ORIGIN) {
             let message = "Web pages may only send GET to the schema registry. Remove the header Origin.";
             return Err(Response::error(403, 40301, message));
@@ -119,18 +124,18 @@ impl Service {
             Err(error) => error,
         };
         if error == LoginError::Wrong && self.warnings.admits(address, self.parts.clock.ticks()) {
-            info!("A login to the schema registry from {address} has failed");
+            info!("A client at {address} failed to authenticate to the schema registry");
         }
         let (status, code, message) = match error {
             LoginError::Wrong => (401, 40101, "The name, the password or the token is wrong."),
             LoginError::TooMany => {
-                (429, 42901, "Too many logins with this name have failed. Wait for a minute.")
+                (429, 42901, "Too many failed authentication attempts for this user. Wait for a minute.")
             }
             LoginError::NoPasswords if self.parts.gate.entrances().is_err() => {
-                (401, 40101, "No client can log in to this schema registry. The broker's log has the reason.")
+                (401, 40101, "No client can authenticate to this schema registry. See the broker's log.")
             }
             LoginError::NoPasswords => {
-                (401, 40101, "Log in with the password, the token or the certificate of a Kafka client.")
+                (401, 40101, "Authenticate with the password, token or certificate of a Kafka client.")
             }
         };
         Err(Response::error(status, code, message))
@@ -160,7 +165,7 @@ impl Service {
         }
         match timeout(BODY_TIMEOUT, to_bytes(body, bytes)).await {
             Ok(Ok(body)) => Ok((body.into(), memory)),
-            // Any other error has ended the connection.
+            // With any other cause of this error, the connection is already closed.
             Ok(Err(_)) => Err(Response::too_large()),
             Err(_) => Err(Response::error(408, 408, "The request's body has not arrived in time.")),
         }

@@ -1,9 +1,11 @@
 //! The driver of the schema registry: a node's copy of `_schemas`, its writes, and its HTTP listener.
 //!
-//! Each node decides changes from its own copy. The partition's leader appends a change only if the log still
-//! ends where that copy does. So the nodes need no election, and no node acts for another one's user.
+//! Every node decides changes from its own copy. The partition leader appends a change only if the log still
+//! ends where that copy does. The registry therefore needs no leader election of its own, and no node acts on
+//! behalf of another node's user.
 //!
-//! Begin with `Service::answer` in `requests.rs`. `follow.rs` keeps the copy, and `write.rs` stores changes.
+//! Start reading at `Service::answer` in `requests.rs`. `follow.rs` keeps the copy up to date, and `write.rs`
+//! stores changes.
 
 mod catch_up;
 mod counts;
@@ -46,16 +48,17 @@ pub use crate::{local::LocalRegistry, rights::User, validation::Validator};
 
 const TOPIC: &str = SchemaRegistryConfig::TOPIC;
 
-/// Maximum number of threads for requests with a body, and for other requests. Further requests wait.
+/// Maximum number of threads for requests with a body, and again for those without. Further requests wait.
 const THREADS: usize = 2;
 
-/// Serves a request as this broker serves those of other nodes.
+/// Handles a request locally, in the same way as this broker handles one from another node.
 pub type AskHere = Box<dyn Fn(OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> + Send + Sync>;
 
-/// Tells the bucket how far a restore must skip for these new notes, or returns the reason why it cannot.
+/// Stores id ceilings for these new reservations in object storage, or returns why it cannot. A ceiling tells
+/// a restore how many ids to skip.
 pub type StoreCeilings = Box<dyn Fn(&[Write]) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Parts of a broker that the registry uses.
+/// The broker's components and settings that the registry depends on.
 pub struct RegistryParts {
     /// Id of the cluster.
     pub cluster_id: Arc<str>,
@@ -65,21 +68,21 @@ pub struct RegistryParts {
     pub replicas: Arc<ReplicaManager>,
     /// The metadata.
     pub image: Arc<ImageCell>,
-    /// Creates the topic, and stores the notes.
+    /// Used to create the topic and to store id reservations.
     pub controller: ActiveController,
     /// Settings of connections to other brokers.
     pub peers: PeerOptions,
     /// Serves the requests for which this broker is the leader or the coordinator.
     pub ask_here: AskHere,
-    /// `None` if no restore can follow.
+    /// `None` if the cluster cannot be restored from a backup, so that no ceilings are needed.
     pub store_ceilings: Option<StoreCeilings>,
-    /// Checks logins.
+    /// Authenticates clients.
     pub gate: Arc<Gate>,
     /// `None` if the cluster has no ACLs.
     pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
     /// `None` for plain HTTP.
     pub tls: Option<Arc<Tls>>,
-    /// Maximum number of HTTP connections. Beyond it, the machine with the most loses one.
+    /// Maximum number of HTTP connections. At the limit, the client with the most connections loses one.
     pub max_connections: usize,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
@@ -93,9 +96,10 @@ struct Service {
     /// `None` until the topic is read to its end.
     copy: watch::Sender<Option<LoadedCopy>>,
     rounds: Rounds,
-    /// Changes of this node take turns, because each would conflict with the others.
+    /// Serializes this node's changes, because concurrent ones would conflict with each other.
     writer: Mutex<()>,
-    /// Threads for requests with a body. Costly schemas thus do not delay plain reads.
+    /// Thread permits for requests with a body. They are separate from `readers`, so that expensive schemas
+    /// do not delay simple reads.
     parsers: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     bodies: BodyMemory,
@@ -111,16 +115,16 @@ pub struct SchemaRegistry {
     _tasks: Vec<Task>,
 }
 
-/// Returns the registry's rules for logins and TLS.
+/// Returns the registry's authentication and TLS settings.
 pub fn site(config: &BrokerConfig) -> Site {
     let SchemaRegistryConfig { has_tls, login_listener, .. } = config.schema_registry.clone();
     Site { name: "schema.registry", host_names: Vec::new(), has_tls, login_listener }
 }
 
 impl SchemaRegistry {
-    /// Starts to load the topic, and to serve `listener`. Requests wait for the end of the load.
+    /// Starts loading the topic and serving `listener`. Requests wait until the topic is loaded.
     ///
-    /// Without a listener, it only serves the [`Validator`], and loads the topic when that needs it.
+    /// Without a listener, the registry serves only the [`Validator`], and loads the topic on demand for it.
     pub fn start(parts: RegistryParts, listener: Option<TcpListener>) -> Self {
         let eighth = parts.replicas.config().memory.of(MemoryPart::Schemas) / 8;
         let service = Arc::new(Service {
@@ -158,7 +162,7 @@ impl SchemaRegistry {
         Self { service, _tasks: tasks }
     }
 
-    /// Returns the checks of producers' batches.
+    /// Returns the validator for produced batches.
     pub fn validator(&self) -> Arc<Validator> {
         Arc::new(Validator(self.service.clone()))
     }
@@ -169,15 +173,15 @@ impl SchemaRegistry {
     }
 }
 
-/// Logs the address, and the settings for logins that may surprise the operator.
+/// Logs the registry's address, and warns about authentication settings that may surprise the operator.
 fn report_start(parts: &RegistryParts, listener: &TcpListener) {
     let Ok(local) = listener.local_addr() else { return };
     info!("The schema registry is at {}://{local}", if parts.tls.is_some() { "https" } else { "http" });
     match (parts.gate.entrances().as_deref(), &parts.replicas.config().schema_registry.login_listener) {
-        (Err(why), _) => warn!("No client can log in to the schema registry. {why}"),
+        (Err(why), _) => warn!("No client can authenticate to the schema registry. {why}"),
         (Ok([Entrance::Open]), Some(name)) => warn!(
-            "The schema registry asks for no login, because ottla.schema.registry.login.listener={name} asks \
-             for none"
+            "The schema registry does not authenticate clients, because the listener in \
+             ottla.schema.registry.login.listener={name} does not"
         ),
         (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!(

@@ -1,4 +1,5 @@
-//! Requests to the leader of `_schemas-0`, and to the coordinator of another registry's group.
+//! Sends requests to the leader of `_schemas-0`, and to the coordinator of the group that another registry
+//! would join.
 
 use std::time::Duration;
 
@@ -10,11 +11,12 @@ use tokio::{sync::watch, time::sleep};
 
 use crate::{RegistryParts, Service, TOPIC};
 
-/// Longest time for an answer that needs no wait. Then the attempt fails.
+/// Timeout for a request that the broker can answer immediately.
 pub(crate) const QUICK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest time for an answer to a read or an append, with the leader's wait. Then the attempt fails.
+/// Timeout for a read or an append, including the time that the leader waits before it responds.
 const LONG_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time in which a replaced leader can still answer an append. Afterwards, the outcome is unknown.
+/// How long to wait for the old leader's response to an append after a leader change. After that, the outcome
+/// is unknown.
 const LAST_ANSWER: Duration = Duration::from_secs(1);
 
 /// The topic's id, and its leader.
@@ -25,7 +27,8 @@ pub(crate) struct Place {
     pub(crate) leader: NodeId,
 }
 
-/// The connections to other brokers. Answers keep their order, so each kind of request has its own.
+/// The connections to other brokers. Responses on a connection arrive in order, so reads, end offset requests
+/// and writes each have their own.
 pub(crate) struct Link {
     pub(crate) place: watch::Sender<Place>,
     reads: Client,
@@ -36,11 +39,11 @@ pub(crate) struct Link {
 /// The reason why a request has failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// The broker's error. `None` without an answer.
+    /// The broker's error code, or `None` if there was no response.
     pub(crate) code: Option<ErrorCode>,
-    /// The `end` of the answer.
+    /// The `end` field of the response.
     pub(crate) end: i64,
-    /// Sentences for users, with the remedy, without the last full stop.
+    /// The message for users, including the remedy, without a final period.
     pub(crate) reason: String,
 }
 
@@ -72,12 +75,12 @@ impl Service {
         *self.link.place.borrow()
     }
 
-    /// Ends when the topic or its leader is no longer that of `place`.
+    /// Completes when the topic id or the leader differs from `place`.
     pub(crate) async fn moved_from(&self, place: Place) {
         let _ = self.link.place.subscribe().wait_for(|now| *now != place).await;
     }
 
-    /// Sends a request to the leader, and gives up when that leader is replaced.
+    /// Sends a request to the leader, and abandons it if the leader changes.
     pub(crate) async fn ask_leader(
         &self,
         place: Place,
@@ -129,7 +132,7 @@ impl Service {
 
 fn unanswered(broker: NodeId, error: &Error) -> Failure {
     if !matches!(error, Error::Unsupported { .. }) {
-        return Failure::unanswered(format!("Broker {broker} cannot be asked: {error}"));
+        return Failure::unanswered(format!("The request to broker {broker} failed: {error}"));
     }
     let reason = format!(
         "Broker {broker} is Kafka, or an Ottla without a schema registry. Upgrade the brokers that lead \

@@ -1,4 +1,4 @@
-//! The way into the registry for the console of the same node, which has checked the login itself.
+//! In-process access to the registry for the console on the same node, which authenticates its users itself.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ impl SchemaRegistry {
 }
 
 impl LocalRegistry {
-    /// Returns the response, with the user's rights and audit lines. `target` is a path with its query.
+    /// Handles a request with the same authorization and audit logging as over HTTP. `target` is a path with
+    /// its query string.
     ///
     /// The caller accounts for the memory of both bodies.
     pub fn ask(&self, user: User, method: &str, target: &str, body: Vec<u8>) -> BoxFuture<'_, Response> {

@@ -1,4 +1,5 @@
-//! The steps of a request: the quick answer, catching up, the decision, and the write.
+//! Handles a request: tries the fast path, and otherwise catches up with the log, lets the core decide, and
+//! writes the change, retrying after conflicts.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -13,7 +14,7 @@ use tracing::warn;
 
 use crate::{Service, TOPIC, follow::LoadedCopy, link::QUICK_TIMEOUT, rights::User, write::WriteError};
 
-/// Time after which a request makes no further attempt, and gets the status 503. Most elections are shorter.
+/// How long a request is retried before it fails with status 503. Most leader elections take less time.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -23,11 +24,12 @@ pub(crate) struct Call {
     pub(crate) request: Request,
     pub(crate) user: User,
     pub(crate) has_body: bool,
-    /// The memory of the body.
+    /// The memory reservation for the body.
     pub(crate) _memory: Option<OwnedSemaphorePermit>,
 }
 
-/// Writes the audit line when it is dropped. So a change gets one even if its connection is closed meanwhile.
+/// Writes the audit log line on drop, so that a change is audited even if its connection closes during the
+/// write.
 struct AuditLine<'a> {
     user: &'a User,
     change: &'a Append,
@@ -80,7 +82,8 @@ impl Service {
             self.await_ceilings(&append, &mut turn, deadline).await?;
             turn = turn.or_else(|| self.writer.try_lock().ok());
             if turn.is_none() {
-                // The change before this one outdates the decision.
+                // The change that holds the lock will invalidate this decision, so wait for the lock and
+                // decide again.
                 drop((copy, append));
                 turn = Some(timeout_at(deadline, self.writer.lock()).await.map_err(|_| busy())?);
                 continue;
@@ -96,7 +99,7 @@ impl Service {
                     None => continue,
                 },
                 Err(WriteError::Conflict) => {
-                    format!("Other changes of {TOPIC} came first. Repeat the request")
+                    format!("Concurrent changes to {TOPIC} caused a conflict. Repeat the request")
                 }
                 Err(WriteError::Failed(reason)) => {
                     sleep(PAUSE).await;
@@ -114,7 +117,8 @@ impl Service {
         }
     }
 
-    /// Stores the ceilings of a change. Gives up the writer's `turn` if that needs the bucket.
+    /// Stores the id ceilings for a change. If that has to wait for object storage, the writer lock (`turn`)
+    /// is released.
     async fn await_ceilings(
         &self,
         append: &Append,
@@ -132,17 +136,19 @@ impl Service {
         let why = match stored {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(why)) => why,
-            Err(_) => "the store does not answer, or its owner is not confirmed yet. Check the log".into(),
+            Err(_) => "the bucket does not respond, or its owner is not confirmed yet. Check the log".into(),
         };
         Err(unavailable(&format!(
-            "The change is not stored. An id is not backed up, so a restore could give it again. Repeat the \
+            "The change is not stored. An id is not backed up, so a restore could reuse it. Repeat the \
              request until it succeeds. Reason: {why}"
         )))
     }
 
-    /// Gives another node time to store the id that it has noted. True if the log has grown meanwhile.
+    /// Gives another node time to append the record for an id that it has reserved. Returns true if the log
+    /// has grown in the meantime.
     ///
-    /// `awaited` has the id and the end of its time. So changes of other contexts do not prolong the wait.
+    /// `awaited` keeps the id and its deadline across attempts, so that changes in other contexts do not
+    /// extend the wait.
     async fn sees_newer_record(&self, append: &Append, awaited: &mut Option<(i32, Instant)>) -> bool {
         let Some(id) = append.awaited_id else { return false };
         awaited.take_if(|(other, _)| *other != id);
@@ -177,7 +183,7 @@ impl Service {
         Response::error(422, 42205, &format!("{message}."))
     }
 
-    /// Catches up, and decides. Without the leader, a lookup that the copy can satisfy still succeeds.
+    /// Catches up and decides. If catching up fails, a lookup that the stale copy can satisfy still succeeds.
     async fn decide_when_current(
         &self,
         call: &Arc<Call>,

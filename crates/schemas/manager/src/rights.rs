@@ -1,4 +1,4 @@
-//! The user of a request: its rights by the cluster's ACLs, and its lines in the logs.
+//! Authorizes a request's user against the cluster's ACLs, and writes the authorizer and audit log lines.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -12,9 +12,9 @@ use tracing::info;
 /// The sender of a request.
 #[derive(Clone)]
 pub struct User {
-    /// The user that has logged in.
+    /// The authenticated user.
     pub principal: Principal,
-    /// The host for the ACLs.
+    /// The client's address, which is matched against the host in ACLs.
     pub address: IpAddr,
     /// The ACLs at the start of the request. `None` if the cluster has none.
     pub authorizer: Option<Arc<Authorizer>>,
@@ -51,7 +51,7 @@ impl User {
     pub(crate) fn audit(&self, outcome: &str, change: &Append) {
         let principal = self.principal.as_str();
         let address = self.address.to_string();
-        // Quotes keep a name from forging the rest of the line.
+        // The principal is quoted, so that a crafted name cannot forge the rest of the line.
         info!(
             target: "ottla.audit",
             event = "schema_registry_change",

@@ -1,4 +1,4 @@
-//! Creates and follows the topic `_schemas`, and checks that it keeps schemas safe.
+//! Creates and follows the topic `_schemas`, and checks that its configuration cannot lose schemas.
 
 use std::{future::pending, sync::Arc};
 
@@ -41,7 +41,7 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
     new_topic(TOPIC, 1, replicas, &configs)
 }
 
-/// Returns the reason why the topic could lose schemas or is read-only, with the remedy.
+/// Returns a message with the remedy if the topic could lose schemas or is read-only.
 pub(crate) fn danger(image: &Image, config: &BrokerConfig) -> Option<String> {
     let topic = image.topic(TOPIC)?;
     let settings = config.topic(image.configs.topic(TOPIC));
@@ -51,7 +51,7 @@ pub(crate) fn danger(image: &Image, config: &BrokerConfig) -> Option<String> {
     let problem = if topic.partitions.len() != 1 {
         "has several partitions, so its records have no order. Copy them into a new topic with one partition"
     } else if settings.cleanup_delete || !settings.cleanup_compact {
-        "has another cleanup.policy than compact, so it can lose schemas. Set cleanup.policy=compact on it"
+        "has a cleanup.policy other than compact, so it can lose schemas. Set cleanup.policy=compact on it"
     } else if settings.unclean_election {
         "allows unclean elections, which can lose schemas. Set unclean.leader.election.enable=false on it"
     } else {

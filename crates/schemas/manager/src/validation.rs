@@ -1,6 +1,7 @@
-//! Checks the batches of producers against this node's copy (ADR 0077).
+//! Validates produced batches against this node's copy of `_schemas` (ADR 0077).
 //!
-//! A broker without a registry has a copy only from the first checked batch on, and while a topic needs it.
+//! A broker that does not serve the registry's API loads a copy when it validates its first batch, and drops
+//! it when no topic needs it anymore.
 
 mod topics;
 
@@ -27,19 +28,20 @@ use tracing::{info, warn};
 use self::topics::Topics;
 use crate::{Service, TOPIC};
 
-/// Longest wait of a batch for the copy. Then the batch gets a retriable error.
+/// How long a batch waits for the copy to catch up before it gets a retriable error.
 const LONG_WAIT: Duration = Duration::from_secs(4);
-/// Longest wait of a batch whose topic only counts. Then its records count as unchecked.
+/// How long a batch waits if its topic is in `count` mode. After that, its records count as unchecked.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
-/// Shortest time between two attempts of batches to catch up. Batches in between share the next attempt.
+/// Minimum interval between catch-up attempts for batches. Batches that arrive in between share the next
+/// attempt.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
-/// Time between two searches for topics that are no longer checked.
+/// The interval at which topics that are no longer validated are removed.
 const SWEEP_PAUSE: Duration = Duration::from_secs(2);
 
 const TOO_LARGE: &str =
     "The batch is too large for the check of its schemas. Send smaller batches, or smaller records";
 
-/// Appends a batch, and shows its records to an inspector.
+/// Appends a batch, and passes its records to an inspector.
 type Append<'a> = dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal> + 'a;
 
 /// The state of validation on this broker.
@@ -54,14 +56,15 @@ pub(crate) struct Checks {
     trouble: WarnEachMinute,
 }
 
-/// Checks batches against schemas. It also is the source of the metrics about them.
+/// Validates batches against schemas, and reports the metrics for that.
 pub struct Validator(pub(crate) Arc<Service>);
 
 impl Validator {
-    /// Calls `append` with the checks of the replica's topic. `waited` is the result of [`wait`](Self::wait).
+    /// Calls `append` with an inspector that enforces the topic's validation rules. `waited` is the result of
+    /// [`wait`](Self::wait), if the caller has already waited.
     ///
     /// # Errors
-    /// The refusal of `append`. After OPERATION_NOT_ATTEMPTED, the caller waits once, and calls again.
+    /// The error from `append`. After OPERATION_NOT_ATTEMPTED, the caller waits once and calls this again.
     pub fn check(
         &self,
         client: &Creator<'_>,
@@ -84,7 +87,8 @@ impl Validator {
         let name = &replica.name().topic;
         let mut validation = Validation::new(registry.as_deref(), freshness, name, rules, batch_bytes);
         let mut result = append(&mut validation);
-        // A batch that fails for another reason comes again. A stored one passes, whatever its records are.
+        // Count the findings only if they decided the outcome. A batch that fails for another reason will be
+        // retried, and a duplicate of a stored batch succeeds whatever its records contain.
         let has_decided = |findings: &&Findings| match &result {
             Ok(_) => !rules.refuses || findings.listed.is_empty(),
             Err(refusal) => refusal.code == ErrorCode::INVALID_RECORD,
@@ -115,7 +119,8 @@ impl Validator {
         result
     }
 
-    /// Waits until the copy has all schemas that were registered before. Waits longer if a topic `refuses`.
+    /// Waits until the copy has all schemas that were registered before this call. The timeout is longer if
+    /// the topic `refuses` invalid records.
     ///
     /// # Errors
     /// The reason why the copy may lack schemas, with the remedy.
@@ -159,7 +164,8 @@ impl Service {
         self.catch_up().await.map(drop)
     }
 
-    /// Forgets topics that are no longer checked. Unless the node `has_copy`, also keeps a copy meanwhile.
+    /// Removes topics that are no longer validated. Unless the node always keeps a copy (`has_copy`), also
+    /// follows `_schemas` for as long as any topic is validated.
     pub(crate) async fn support_checks(self: Arc<Self>, has_copy: bool) {
         loop {
             self.checks.topics.first_added().await;
@@ -182,7 +188,7 @@ impl Service {
         }
     }
 
-    /// Ends when no checked topic is left.
+    /// Completes when no validated topic is left.
     async fn sweep(&self) {
         while self.checks.topics.retain_checked(&self.parts.replicas) {
             sleep(SWEEP_PAUSE).await;
@@ -190,7 +196,7 @@ impl Service {
     }
 }
 
-/// Returns the time at which a batch may catch up, if the last batch has got the time `last`.
+/// Returns when a batch may start to catch up, given the time `last` that was assigned to the previous batch.
 fn next_attempt(last: Option<Instant>, now: Instant) -> Instant {
     match last {
         Some(last) if last > now => last,

@@ -1,4 +1,7 @@
-//! Stores a decided change by compare-and-append, unless that would put ids at risk.
+//! Writes a change to `_schemas` by compare-and-append, unless that could lead to an id being assigned twice.
+//!
+//! The order matters: the id ceilings in object storage come first, then the id reservations in the cluster
+//! metadata, and then the records.
 
 use std::{
     sync::{Arc, Weak},
@@ -22,28 +25,30 @@ use crate::{
     topic,
 };
 
-/// Pause after a failed write of the upkeep.
+/// Backoff after a failed maintenance write.
 const UPKEEP_PAUSE: Duration = Duration::from_secs(10);
-/// Pause after a conflict of the upkeep. Usually, another node has done the same work.
+/// Backoff after a conflict of a maintenance write, which usually means that another node has done the same
+/// work.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
-/// Pause between two claims of the topic. A claim lasts for 15 seconds.
+/// The interval at which the claim on the topic is renewed. A claim lasts for 15 seconds.
 const CLAIM_PAUSE: Duration = Duration::from_secs(5);
 
-/// The reason why a change is not acknowledged. Each text has the remedy.
+/// Why a change was not acknowledged. Each message includes the remedy.
 pub(crate) enum WriteError {
-    /// The log has records, or the metadata has a note, that the decision has not seen.
+    /// The log has records, or the metadata has an id reservation, that the decision did not take into
+    /// account.
     Conflict,
     /// The change is not stored, and a later attempt may succeed.
     Failed(String),
-    /// The change is not stored, and only an operator can mend the cause.
+    /// The change is not stored, and only an operator can fix the cause.
     Refused(String),
     /// The change may be stored, now or later.
     Unknown(String),
 }
 
 impl Service {
-    /// Waits until a restore would skip the ids in the notes of a change. Callers wait without the turn of
-    /// the `writer`, so that a slow bucket does not delay other changes.
+    /// Stores the id ceilings for a change, so that a restore would skip the ids that it reserves. Callers do
+    /// not hold the `writer` lock while they wait, so that slow object storage does not delay other changes.
     pub(crate) async fn store_ceilings(&self, append: &Append) -> Result<(), String> {
         match &self.parts.store_ceilings {
             Some(store) if !append.notes.is_empty() => store(&append.notes).await,
@@ -51,12 +56,13 @@ impl Service {
         }
     }
 
-    /// Stores the notes and records that were decided from `copy`, and waits until they are committed. The
-    /// caller has stored their ceilings, and holds the turn of the `writer`.
+    /// Stores the id reservations and records that were decided from `copy`, and waits until they are
+    /// committed. The caller must have stored their ceilings and must hold the `writer` lock.
     pub(crate) async fn write(&self, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         self.check_safety().await?;
         let place = self.place();
-        // Only the position has the leader epoch that belongs to the decision's offset.
+        // The append needs the leader epoch at the decision's offset, which is known only if the copy's
+        // position is at that offset.
         if copy.topic != place.topic || copy.position.next != append.expected_offset {
             return Err(WriteError::Conflict);
         }
@@ -70,16 +76,18 @@ impl Service {
         Ok(())
     }
 
-    /// Stores all notes or none. A note that is stored despite an error reserves its id for the next attempt.
+    /// Stores the reservations atomically. If they are stored despite an error, the next attempt uses the
+    /// reserved id.
     async fn store_notes(&self, notes: &[Write]) -> Result<(), WriteError> {
         self.parts.controller.write_state(notes, QUICK_TIMEOUT).await.map_err(|code| match code {
             ErrorCode::INVALID_UPDATE_VERSION => WriteError::Conflict,
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => WriteError::Refused(
-                "It may not note its ids. Upgrade the controllers, and allow ClusterAction for the brokers"
+                "It is not authorized to reserve ids. Upgrade the controllers, and allow ClusterAction for \
+                 the brokers"
                     .into(),
             ),
             code => WriteError::Failed(format!(
-                "The controllers have not noted the new ids ({code}). Check that they have a quorum"
+                "The controllers have not reserved the new ids ({code}). Check that they have a quorum"
             )),
         })
     }
@@ -94,7 +102,8 @@ impl Service {
             OttlaSchemasRequest { batch: batch.build(), ..request_at(copy.position, SchemasAction::Append) };
         match self.ask_leader(place, request).await {
             Ok(_) => {
-                // Lookups by id do not catch up, but must not find a schema that this node has deleted.
+                // Wait for the local copy to apply the change, because lookups by id do not catch up and must
+                // not return a schema that this node has just deleted.
                 let _ = self.reach(place, append.expected_offset + append.records.len() as i64).await;
                 Ok(())
             }
@@ -118,7 +127,8 @@ impl Service {
         }
     }
 
-    /// Checks the topic's settings, and that no other registry runs. That one would not see our ids in time.
+    /// Checks that the topic's settings are safe and that no other registry implementation is running,
+    /// because it would not see our new ids in time.
     async fn check_safety(&self) -> Result<(), WriteError> {
         const GROUP: &str = SchemaRegistryConfig::GROUP;
         let image = self.parts.image.get();
@@ -129,7 +139,7 @@ impl Service {
             return Ok(());
         }
         let unknown = |reason: &str| {
-            WriteError::Failed(format!("The members of the group {GROUP} are unknown. {reason}"))
+            WriteError::Failed(format!("Cannot check the group {GROUP} for another registry. {reason}"))
         };
         let (_, coordinator) = image
             .coordinator_of(OFFSETS_TOPIC, GROUP)
@@ -146,12 +156,14 @@ impl Service {
         }
     }
 
-    /// Protects the ids between the changes of users. Never returns.
+    /// Runs the background work that protects ids: the claim on the topic, and the maintenance writes. Never
+    /// returns.
     pub(crate) async fn keep_up(self: Arc<Self>) {
         tokio::join!(self.claim_topic(), self.write_upkeep_unless_mirrored());
     }
 
-    /// Begins the upkeep anew after the switch of a mirror, which has brought the ids of another registry.
+    /// Runs the maintenance writes, except while `_schemas` is a read-only mirror topic. They restart after
+    /// the cutover, because the mirror has brought in the ids of another registry.
     async fn write_upkeep_unless_mirrored(&self) {
         let is_read_only = |image: &Image| {
             let mirror = TopicMirror::of(image.topic_config(SchemaRegistryConfig::TOPIC));
@@ -167,18 +179,19 @@ impl Service {
         }
     }
 
-    /// Tells the topic's leader to refuse other producers. It may have no registry of its own.
+    /// Periodically tells the topic's leader to reject other producers, because that broker may not run a
+    /// registry itself.
     async fn claim_topic(&self) {
         loop {
             let place = self.place();
             let claim = SchemasAction::Append.request().with_offset(-1);
-            // The reads report a leader that does not answer.
+            // Errors are ignored, because the reads already report an unresponsive leader.
             let _ = self.ask_leader(place, claim).await;
             let _ = timeout(CLAIM_PAUSE, self.moved_from(place)).await;
         }
     }
 
-    /// After each load, writes the records and notes that the core needs for itself.
+    /// After each load of the topic, writes the maintenance records and reservations that the core requests.
     async fn write_upkeep(&self) {
         let mut copies = self.copy.subscribe();
         let mut finished = Weak::new();
@@ -194,7 +207,7 @@ impl Service {
             };
             if let Err(why) = self.store_ceilings(&append).await {
                 if trouble.warns(self.parts.clock.ticks()) {
-                    warn!("The schema registry cannot note its ids, so it might not notice a loss: {why}");
+                    warn!("The schema registry cannot reserve ids, so it may not detect lost ones: {why}");
                 }
                 drop(copy);
                 sleep(UPKEEP_PAUSE).await;
@@ -204,7 +217,7 @@ impl Service {
             let written = self.write(&copy, &append).await;
             drop((turn, copy));
             match written {
-                Ok(()) => info!("Upkeep of the schema registry: {}", append.audit),
+                Ok(()) => info!("Schema registry maintenance: {}", append.audit),
                 Err(WriteError::Conflict) => sleep(CONFLICT_PAUSE).await,
                 Err(_) => sleep(UPKEEP_PAUSE).await,
             }

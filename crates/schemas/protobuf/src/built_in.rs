@@ -1,6 +1,7 @@
-//! The files that clients import without registering them.
+//! The `.proto` files that a schema may import without registering them as references.
 //!
-//! `google/protobuf/` comes from prost-reflect. The others are declared here from their field numbers.
+//! The files in `google/protobuf/` come from prost-reflect. The others are declared here, with their
+//! published field numbers.
 
 use prost_reflect::DescriptorPool;
 

@@ -1,4 +1,4 @@
-//! Checks a payload without building values or allocating.
+//! Validates a Protobuf payload directly on the wire format, without building values or allocating.
 
 use ottla_schema_format::{Invalid, limits::MAX_DEPTH};
 
@@ -14,10 +14,10 @@ const MAX_REQUIRED: usize = 511;
 /// One bit for each required field that was seen. Bit 0 is not used.
 type Seen = [u64; (MAX_REQUIRED + 1) / 64];
 
-/// The rules of one message's fields.
+/// The validation rules for the fields of one message.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rules {
-    /// The rules of low numbers, at the index of their number.
+    /// The rules for low field numbers, indexed by field number.
     low: Vec<Rule>,
     /// The other rules, sorted by number.
     high: Vec<(u32, Rule)>,
@@ -33,7 +33,7 @@ struct Rule {
     message: u32,
 }
 
-/// The plural forms are repeated numbers, which may come packed or one by one.
+/// What a field contains. The plural variants are repeated numeric fields, which may be packed or unpacked.
 #[derive(Clone, Copy, Debug, Default)]
 enum Content {
     #[default]
@@ -100,7 +100,7 @@ fn content(field: &FieldType) -> Content {
     }
 }
 
-/// Checks that a payload is one message of this type. Unknown fields only have to be complete.
+/// Checks that a payload is one message of this type. Unknown fields only need to be well-formed.
 pub(crate) fn message(types: &Types, message: usize, mut payload: &[u8]) -> Result<(), Invalid> {
     walk(types, message, &mut payload, None, MAX_DEPTH)
 }
@@ -133,7 +133,7 @@ fn walk(
             }
             (LENGTH, Content::Bytes | Content::Unknown) => wire::delimited(&mut rest).is_some(),
             (LENGTH, Content::Text) => match wire::delimited(&mut rest) {
-                Some(text) if !is_utf8(text) => return Err(fault("is no valid UTF-8")),
+                Some(text) if !is_utf8(text) => return Err(fault("is not valid UTF-8")),
                 text => text.is_some(),
             },
             (LENGTH, Content::Varints) => wire::delimited(&mut rest).is_some_and(are_varints),
@@ -152,7 +152,7 @@ fn walk(
             _ => return Err(fault("has the wrong wire type")),
         };
         if !is_complete {
-            return Err(fault("is cut off, or has a broken number"));
+            return Err(fault("is truncated, or has a malformed number"));
         }
         if rule.bit != 0 {
             seen[usize::from(rule.bit / 64)] |= 1 << (rule.bit % 64);

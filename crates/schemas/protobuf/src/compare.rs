@@ -1,4 +1,5 @@
-//! Tells whether one schema reads the payloads of another. Messages match by name, and fields by number.
+//! Checks whether one Protobuf schema can read payloads written with another. Messages are matched by name,
+//! and fields by number.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,7 +23,7 @@ struct Comparer<'a> {
     reader: &'a Types,
     writer: &'a Types,
     found: Comparison,
-    /// Pairs of the reader's and the writer's messages that are still to compare.
+    /// Pairs of the reader's and the writer's messages that remain to be compared.
     pending: Vec<(usize, usize)>,
     seen: HashSet<(usize, usize)>,
 }
@@ -105,7 +106,8 @@ impl Comparer<'_> {
         };
         match (read, written) {
             (Kind::Message(left), Kind::Message(right)) | (Kind::Group(left), Kind::Group(right)) => {
-                // The entry of a map has the name of its field, and a field may be renamed.
+                // A map's entry message is named after its field, which may be renamed, so the names need not
+                // match.
                 let are_maps = reader.messages[left].is_map_entry && writer.messages[right].is_map_entry;
                 if are_maps || reader.messages[left].name == writer.messages[right].name {
                     self.visit(left, right);
@@ -127,11 +129,11 @@ impl Comparer<'_> {
         let only_in = |side| format!("{place} is repeated only in the {side}'s schema.");
         match (read.label, written.label) {
             (Label::Repeated, Label::Optional | Label::Required) if written.kind.is_number() => {
-                self.problem(only_in("reader") + " A number with a label cannot become repeated.");
+                self.problem(only_in("reader") + " A labeled numeric field cannot become repeated.");
             }
             (Label::Repeated, _) => {}
             (_, Label::Repeated) if written.kind.is_number() => {
-                self.problem(only_in("writer") + " A single number cannot read a packed list.");
+                self.problem(only_in("writer") + " A singular field cannot read a packed list.");
             }
             (_, Label::Repeated) => self.warn(only_in("writer") + " The reader keeps only one value."),
             _ => {}
@@ -161,7 +163,7 @@ impl Comparer<'_> {
             if kept.contains(&oneof) || names.contains(&writer.oneofs[oneof]) {
                 self.problem(format!(
                     "The reader's schema lacks the field {} ({}) of the oneof {}.{}, \
-                     so it would see no choice.",
+                     so it would see the oneof as unset.",
                     written.name, written.number, writer.name, writer.oneofs[oneof]
                 ));
             }
@@ -179,7 +181,7 @@ impl Comparer<'_> {
     }
 }
 
-/// Returns one type for all that share an encoding. Messages have none.
+/// Returns a representative of all types with the same encoding as `kind`, or `None` for messages and groups.
 fn family(kind: Kind) -> Option<Scalar> {
     Some(match kind {
         Kind::Message(_) | Kind::Group(_) => return None,
@@ -194,7 +196,7 @@ fn family(kind: Kind) -> Option<Scalar> {
     })
 }
 
-/// True if a type has all values of another one in its family.
+/// True if `read` can represent every value of `written`, which has the same encoding.
 fn holds(read: Kind, written: Kind) -> bool {
     let scalar = |kind| if let Kind::Scalar(scalar) = kind { scalar } else { Scalar::Int32 };
     scalar(read) == scalar(written)

@@ -1,6 +1,7 @@
-//! The model of one file: Protobuf's descriptors, declared from their field numbers.
+//! The model of a `.proto` file: our own declarations of Protobuf's descriptor messages.
 //!
-//! Options stay bytes here. The structs of prost-types drop custom options, which are unknown fields to them.
+//! The structs of prost-types are not used because they drop custom options, which are unknown fields to
+//! them. Here, options are kept as raw bytes.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use ottla_schema_format::{
@@ -18,7 +19,8 @@ use crate::{
     wire::{self, Raw},
 };
 
-/// The steps for one field in a descriptor's bytes. Two bytes can become a struct of 250.
+/// The steps charged for each string or message in a serialized descriptor, where two bytes can decode to a
+/// struct of 250 bytes.
 const STEPS_PER_PIECE: usize = 8;
 
 /// A `FileDescriptorProto`.
@@ -87,7 +89,7 @@ pub(crate) struct Range {
     pub(crate) options: Vec<u8>,
 }
 
-/// A `FieldDescriptorProto`. In one from text, `kind` is 0 if the type has a name.
+/// A `FieldDescriptorProto`. If it was parsed from text, `kind` is 0 for a named type.
 #[derive(Clone, prost::Message)]
 #[prost(prost_path = "prost")]
 pub(crate) struct Field {
@@ -184,7 +186,8 @@ pub(crate) struct Method {
 }
 
 impl File {
-    /// True if a schema is a descriptor. Every statement of a text has a character that base64 lacks.
+    /// True if a schema is a base64-encoded descriptor. Every statement of a `.proto` file contains a
+    /// character that is not valid in base64.
     pub(crate) fn is_base64(text: &str) -> bool {
         text.trim().bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'='))
     }
@@ -200,7 +203,7 @@ impl File {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Invalid> {
         let Ok(file) = Self::decode(bytes) else {
             refuse!(
-                "The schema is base64, but its bytes are no FileDescriptorProto, or are nested too deeply."
+                "The schema is base64, but it is not a FileDescriptorProto, or is nested too deeply."
             );
         };
         match file.syntax.as_str() {
@@ -226,7 +229,7 @@ impl Field {
         }
     }
 
-    /// Returns the index of the field's oneof. The hidden one of an optional field in proto3 does not count.
+    /// Returns the index of the field's oneof, ignoring the synthetic oneof of a proto3 optional field.
     pub(crate) fn real_oneof(&self) -> Option<usize> {
         if self.proto3_optional { None } else { self.oneof.map(|index| index as usize) }
     }
@@ -237,7 +240,8 @@ pub(crate) fn no_editions() -> Invalid {
     Invalid("Protobuf's editions are not supported. Use the syntax proto2 or proto3.".into())
 }
 
-/// Returns an upper bound of the strings and messages in these bytes. It takes each string for a message.
+/// Returns an upper bound for the number of strings and messages in these bytes. Each string is searched as
+/// if it were a nested message.
 fn count_pieces(mut rest: &[u8], depth_left: usize) -> usize {
     let mut count = 0;
     while let Some((_, _, value)) = wire::field(&mut rest) {

@@ -1,7 +1,9 @@
-//! Protobuf's schemas and payloads, for the schema registry.
+//! Protobuf support for the schema registry: parses, prints and compares schemas, and validates and converts
+//! payloads.
 //!
-//! A schema comes as text or as a descriptor in base64. Both become a `descriptor::File`. The linker makes
-//! tables of its types, and all work on payloads uses these tables.
+//! A schema arrives either as `.proto` text or as a base64-encoded descriptor, and both are parsed into a
+//! `descriptor::File`. The linker then builds tables of the file's types, which all operations on payloads
+//! use.
 
 mod built_in;
 mod check;
@@ -27,13 +29,14 @@ use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema}
 
 use crate::{descriptor::File, link::Linker, pool::Pool, types::Types};
 
-/// Returns an [`Invalid`] with a formatted text from the current function.
+/// Returns early from the current function with an [`Invalid`] that has the formatted message.
 macro_rules! refuse {
     ($($text:tt)*) => { return Err(ottla_schema_format::Invalid(format!($($text)*)).into()) };
 }
 pub(crate) use refuse;
 
-/// Maximum bytes of a stored text that is not parsed once more. A longer one may exceed a limit as printed.
+/// Size in bytes above which the stored text is parsed a second time, because printing may have made it
+/// exceed a limit.
 const LARGE_BYTES: usize = 64 << 10;
 
 /// A schema in proto2 or proto3, with all files that it imports.
@@ -43,12 +46,14 @@ pub struct Protobuf {
     normalized: String,
     serialized: String,
     types: Types,
-    /// Only the conversion to JSON and back needs it, and most schemas never see one.
+    /// Built lazily, because only the conversion to and from JSON needs it, and most schemas are never used
+    /// for that.
     pool: OnceLock<Result<Pool, Invalid>>,
 }
 
 impl Protobuf {
-    /// Returns the message that a record's indexes name, after checking the payload against it.
+    /// Returns the message type that a record's message indexes select, after validating the payload against
+    /// it.
     fn checked(&self, indexes: &[usize], payload: &[u8]) -> Result<usize, Invalid> {
         let message = self.message(indexes)?;
         let Err(error) = check::message(&self.types, message, payload) else { return Ok(message) };
@@ -56,10 +61,11 @@ impl Protobuf {
         other.filter(|&other| check::message(&self.types, other, payload).is_ok()).ok_or(error)
     }
 
-    /// Returns the message that a record's indexes name.
+    /// Returns the message type that a record's message indexes select.
     ///
-    /// Python counts the hidden message of each map field, as a descriptor does. Clients that count the
-    /// messages of the text do not. A record does not tell which way its producer took.
+    /// Clients disagree about the indexes. The Python client counts the implicit entry message of each map
+    /// field, as a descriptor does, whereas clients that count the messages in the schema text do not. A
+    /// record does not say which convention its producer used, so both are tried.
     fn message(&self, indexes: &[usize]) -> Result<usize, Invalid> {
         match self.types.with_map_entries(indexes).or_else(|| self.types.without_map_entries(indexes)) {
             Some(message) => Ok(message),
@@ -82,7 +88,8 @@ impl Schema for Protobuf {
         let mut linker = Linker::new(references);
         let mut file = linker.add_schema(text)?;
         let mut stored = print::text(&linker, &file, Form::Stored)?;
-        // The stored text must parse later. Only the parser of text knows all rules for a descriptor's text.
+        // The stored text must be parseable later. A descriptor can violate rules that only the text parser
+        // checks, so its printed text is parsed once here.
         if File::is_base64(text) || stored.len() > LARGE_BYTES {
             linker = Linker::new(references);
             file = linker.add_schema(&stored).map_err(|Invalid(error)| {
@@ -123,7 +130,7 @@ impl Schema for Protobuf {
     fn encode(&self, message: &[usize], json: &str) -> Result<Vec<u8>, Invalid> {
         let message = self.message(message)?;
         let payload = json::encode(&self.types, self.pool()?, message, json)?;
-        // The library does not look for required fields.
+        // prost-reflect does not check that required fields are present.
         check::message(&self.types, message, &payload)?;
         Ok(payload)
     }

@@ -1,4 +1,4 @@
-//! Strings, numbers and defaults as they are written in text.
+//! Literals in `.proto` text: strings, numbers and default values.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use crate::{
     types::{Kind, Scalar},
 };
 
-/// Returns a string in quotes. Text outside ASCII stays readable.
+/// Returns a quoted string literal. Non-ASCII text is not escaped, so that it stays readable.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut out = String::from('"');
     for chunk in bytes.utf8_chunks() {
@@ -37,7 +37,7 @@ fn escape(out: &mut String, bytes: &[u8]) {
     }
 }
 
-/// Returns the bytes of a string with C's escapes, or `None` if an escape is broken.
+/// Decodes a string with C-style escapes. Returns `None` if an escape is malformed.
 pub(crate) fn unescape(text: &str) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let mut rest = text;
@@ -67,18 +67,19 @@ fn digits(rest: &mut &str, radix: u32, at_most: usize) -> Option<u8> {
     u8::from_str_radix(digits, radix).ok()
 }
 
-/// Returns the shortest text of a number with a fraction.
+/// Returns the shortest literal for a floating-point number.
 pub(crate) fn float(value: f64) -> String {
     if value.is_nan() { "nan".into() } else { format!("{value:?}") }
 }
 
-/// Returns the double with the digits of a float: 0.1, not 0.10000000149011612.
+/// Converts an `f32` to the `f64` with the same decimal digits: 0.1, not 0.10000000149011612.
 pub(crate) fn widen(value: f32) -> f64 {
     let short = value.to_string().parse::<f64>().ok().filter(|&short| short as f32 == value);
     short.unwrap_or(value.into())
 }
 
-/// Returns a field's default as a descriptor has it. Each value has one such text.
+/// Returns a field's default value as a descriptor stores it, in a canonical form with one spelling per
+/// value.
 pub(crate) fn default_value(
     linker: &Linker<'_>,
     field: &Field,

@@ -1,4 +1,4 @@
-//! Names, and Protobuf's rules for finding what they stand for.
+//! Validates names, and resolves them by Protobuf's scoping rules.
 
 use std::{
     cell::RefCell,
@@ -13,10 +13,10 @@ use crate::{
     types::{Kind, Scalar},
 };
 
-/// Maximum bytes of a full name. A longer one is refused, because each member repeats the name of its scope.
+/// Maximum length of a full name in bytes. It is limited because each member repeats the name of its scope.
 pub(crate) const MAX_NAME_BYTES: usize = 512;
 
-/// The declarations of all files by their full names. Of equal names, the last visible one counts.
+/// The declarations of all files, by full name. If several have the same name, the last visible one wins.
 pub(crate) type Symbols = HashMap<String, Vec<Symbol>>;
 
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ pub(crate) enum Meaning {
     Extension { extendee: usize, number: u32 },
 }
 
-/// The declarations, as the file that is being linked sees them.
+/// Resolves names from the point of view of the file that is being linked.
 pub(crate) struct Names {
     pub(crate) symbols: Symbols,
     /// The file that is being linked.
@@ -57,7 +57,7 @@ impl Names {
         self.spend(1 + full_name.len() / 16)
     }
 
-    /// Returns the type of a field in a scope.
+    /// Resolves the type of a field in a scope.
     pub(crate) fn field_kind(&self, scope: &str, field: &Field) -> Result<Kind, Invalid> {
         match (Scalar::try_from(field.kind), field.type_name.as_str()) {
             (Err(_) | Ok(Scalar::Message | Scalar::Group | Scalar::Enum), "") => {
@@ -69,7 +69,7 @@ impl Names {
         }
     }
 
-    /// Returns the message or enum that a name stands for in a scope.
+    /// Resolves a name in a scope to a message or enum.
     fn kind(&self, scope: &str, name: &str) -> Result<Kind, Invalid> {
         if let Some((_, Meaning::Type(kind))) =
             self.find(scope, name, |found| matches!(found, Meaning::Type(_)))?
@@ -88,19 +88,19 @@ impl Names {
         }
     }
 
-    /// Returns the message that a name stands for in a scope.
+    /// Resolves a name in a scope to a message.
     pub(crate) fn message(&self, scope: &str, name: &str) -> Result<usize, Invalid> {
         self.kind(scope, name)?
             .message()
             .ok_or_else(|| Invalid(format!("{name} must be a message, not an enum.")))
     }
 
-    /// Returns the full name and the meaning of the extension that a name stands for in a scope.
+    /// Resolves a name in a scope to an extension, and returns its full name and its meaning.
     pub(crate) fn extension(&self, scope: &str, name: &str) -> Option<(&str, Meaning)> {
         self.find(scope, name, |found| matches!(found, Meaning::Extension { .. })).ok()?
     }
 
-    /// Looks in the scope, and then in each one around it. A leading dot names the outermost scope.
+    /// Searches the scope and then each enclosing scope. A name with a leading dot is fully qualified.
     fn find(
         &self,
         scope: &str,
@@ -153,7 +153,7 @@ pub(crate) fn check(scope: &str, name: &str) -> Result<(), Invalid> {
 /// Checks the name of a package, which may be empty.
 pub(crate) fn check_package(package: &str) -> Result<(), Invalid> {
     if package.len() > MAX_NAME_BYTES || !(package.is_empty() || package.split('.').all(is_identifier)) {
-        refuse!("The package '{package:.200}' is no valid name of at most {MAX_NAME_BYTES} bytes.");
+        refuse!("The package '{package:.200}' is not a valid name of at most {MAX_NAME_BYTES} bytes.");
     }
     Ok(())
 }
@@ -171,7 +171,7 @@ pub(crate) fn json_name(field: &str) -> String {
     out
 }
 
-/// Returns the name of a map's hidden message: `unit_price` gives `UnitPriceEntry`.
+/// Returns the name of a map's implicit entry message: `unit_price` gives `UnitPriceEntry`.
 pub(crate) fn entry_name(field: &str) -> String {
     json_name(&format!("_{field}")) + "Entry"
 }

@@ -1,7 +1,9 @@
-//! Describes our tables to prost-reflect, which converts payloads to JSON and back.
+//! Builds a prost-reflect descriptor pool from our type tables, so that the library can convert payloads to
+//! and from JSON.
 //!
-//! The library gets only what it needs for that, and in a shape that it accepts. All messages stand at the
-//! top of two files, under their full names. Extensions are plain fields. Made-up names have a `#`.
+//! The library rejects some schemas that the registry accepts, so it gets a simplified schema with only what
+//! the conversion needs. All messages are declared at the top level of two files, under their full names, and
+//! extensions become ordinary fields. Generated names contain a `#`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,9 +24,9 @@ pub(crate) const NULL_VALUE: &str = "google.protobuf.NullValue";
 
 #[derive(Debug)]
 pub(crate) struct Pool {
-    /// The library's view of each message, at the index of our type.
+    /// The library's descriptor of each message, at the same index as our type.
     pub(crate) messages: Vec<MessageDescriptor>,
-    /// The messages by the names that an `Any` can have.
+    /// The index of each message that an `Any` can refer to, by name.
     pub(crate) by_name: HashMap<String, usize>,
 }
 
@@ -32,7 +34,7 @@ impl Pool {
     pub(crate) fn new(types: &Types) -> Result<Self, Invalid> {
         let mut by_name = HashMap::new();
         for (index, message) in types.messages.iter().enumerate() {
-            // The library trusts the fields of any message that has a well-known name.
+            // The library assumes that any message with a well-known name has the well-known fields.
             if message.is_well_known || !message.name.starts_with("google.protobuf") {
                 by_name.insert(message.name.clone(), index);
             }
@@ -44,10 +46,10 @@ impl Pool {
         let null = types.enums.iter().position(|declared| declared.name == NULL_VALUE);
         let mut pool = DescriptorPool::new();
         pool.add_file_descriptor_protos(Describer { types, names: &names, null }.files())
-            .map_err(|error| Invalid(format!("The schema's messages have no form in JSON: {error}.")))?;
+            .map_err(|error| Invalid(format!("The schema's messages cannot be mapped to JSON: {error}.")))?;
         let messages = names.iter().map(|name| pool.get_message_by_name(name)).collect::<Option<_>>();
         Ok(Self {
-            messages: messages.ok_or_else(|| Invalid("A message has no form in JSON.".into()))?,
+            messages: messages.ok_or_else(|| Invalid("A message cannot be mapped to JSON.".into()))?,
             by_name,
         })
     }
@@ -74,7 +76,7 @@ impl Describer<'_> {
             files[usize::from(message.is_proto3)].message_type.push(self.message(message, name));
         }
         for (index, declared) in self.types.enums.iter().enumerate() {
-            // Each enum gets a scope of its own, because two may have equal constants.
+            // Each enum gets its own scope, because two enums may have constants with the same name.
             let (scope, name) = self.enum_name(index);
             let enum_type = vec![enumeration(declared, name)];
             files[0].message_type.push(DescriptorProto {
@@ -145,7 +147,8 @@ impl Describer<'_> {
 }
 
 fn enumeration(declared: &EnumType, name: &str) -> EnumDescriptorProto {
-    // The library takes the first constant for the default, and needs quadratic time for falling numbers.
+    // The library uses the first constant as the default, and takes quadratic time if the numbers are in
+    // descending order.
     let mut constants: Vec<_> = declared.constants.iter().collect();
     constants.sort_by_key(|(_, number)| (*number != 0, *number));
     let constant = |(name, number): &(String, i32)| EnumValueDescriptorProto {

@@ -1,4 +1,5 @@
-//! Completes a parsed file to the descriptor that a compiler writes: full names, types and binary options.
+//! Turns a parsed file into the descriptor that a compiler would write, with fully qualified names, resolved
+//! types and binary options.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ottla_schema_format::Invalid;

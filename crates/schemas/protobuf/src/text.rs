@@ -1,4 +1,8 @@
-//! Reads a file's text with protox-parse, after a pass that bounds the library's memory.
+//! Parses `.proto` text with protox-parse.
+//!
+//! A small hostile input can make the library allocate a lot of memory. A first pass over the text therefore
+//! estimates that cost and charges it to the step budget, so that such a schema is rejected before the
+//! library sees it.
 
 use std::fmt::Write as _;
 
@@ -10,7 +14,7 @@ use crate::{
     refuse,
 };
 
-/// The steps for one statement or item of a list. The library keeps several structs for each.
+/// The steps charged for one statement or list item, for each of which the library keeps several structs.
 const STEPS_PER_ITEM: usize = 24;
 
 pub(crate) fn parse(text: &str, steps: &mut Steps) -> Result<File, Invalid> {
@@ -26,12 +30,13 @@ pub(crate) fn parse(text: &str, steps: &mut Steps) -> Result<File, Invalid> {
         Err(error) => {
             let before = error.span().map_or(text.len(), |span| span.start);
             let line = 1 + text.bytes().take(before).filter(|&byte| byte == b'\n').count();
-            refuse!("Line {line} is no valid Protobuf: {:.200}.", error.to_string())
+            refuse!("Line {line} is not valid Protobuf: {:.200}.", error.to_string())
         }
     }
 }
 
-/// Returns the text without comments, and takes the steps for parsing it. Each line keeps its number.
+/// Strips the comments from the text, preserving line numbers, and charges the steps that parsing it will
+/// cost.
 fn prepare(mut rest: &str, steps: &mut Steps) -> Result<String, Invalid> {
     let mut out = String::with_capacity(rest.len());
     let mut cost = Cost::default();
@@ -46,7 +51,8 @@ fn prepare(mut rest: &str, steps: &mut Steps) -> Result<String, Invalid> {
         } else if first == '"' || first == '\'' {
             copy_string(rest.as_bytes(), &mut out)
         } else if first == '#' {
-            // Only the value of an option may have such a comment. Elsewhere the library reports it.
+            // A `#` comment is only valid in the value of an option. Elsewhere, the library reports an error
+            // for it.
             out.push('#');
             rest.find('\n').unwrap_or(rest.len())
         } else {
@@ -59,9 +65,10 @@ fn prepare(mut rest: &str, steps: &mut Steps) -> Result<String, Invalid> {
     Ok(out)
 }
 
-/// Copies the string that `rest` begins with, and returns its length.
+/// Copies the string literal at the start of `rest`, and returns its length.
 ///
-/// It escapes all that is not ASCII. Unoptimised, the library's lexer recurses for each such character.
+/// Non-ASCII bytes are escaped, because in an unoptimized build the library's lexer recurses once for each
+/// such character.
 fn copy_string(rest: &[u8], out: &mut String) -> usize {
     let mut escaped = false;
     for (index, &byte) in rest.iter().enumerate() {
@@ -78,14 +85,14 @@ fn copy_string(rest: &[u8], out: &mut String) -> usize {
     rest.len()
 }
 
-/// Follows the punctuation of a text, to tell what the library will spend on it.
+/// Tracks the punctuation of a text, to estimate what parsing it will cost the library.
 #[derive(Default)]
 struct Cost {
     depth: usize,
     /// The commas in the current statement.
     commas: usize,
     options: Option<OptionList>,
-    /// The characters of names since the last punctuation.
+    /// The number of identifier characters since the last punctuation.
     run: usize,
     /// The longest run before a `{`. The library copies the name after `extend` for each field.
     longest_head: usize,

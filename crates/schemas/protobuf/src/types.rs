@@ -1,4 +1,5 @@
-//! The tables of all messages and enums that a schema can reach. Types name each other by their index here.
+//! The tables of all messages and enums that a schema can reach. Types refer to each other by their index in
+//! these tables.
 
 use std::{ops::Range, sync::Arc};
 
@@ -8,7 +9,8 @@ use crate::{check::Rules, wire};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Types {
-    /// The first one has no fields, and stands for unknown groups. All schemas share those of the options.
+    /// The first entry has no fields and represents unknown groups. The entries for the options messages are
+    /// shared by all schemas.
     pub(crate) messages: Vec<Arc<MessageType>>,
     pub(crate) enums: Vec<Arc<EnumType>>,
     /// The package of the schema's own file.
@@ -19,7 +21,8 @@ pub(crate) struct Types {
     pub(crate) outermost: Nested,
 }
 
-/// The messages of a scope in their order. Each record is looked up here, in constant time for each index.
+/// The messages of a scope, in declaration order. The message indexes of every record are resolved here, in
+/// constant time per index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nested {
     pub(crate) all: Vec<usize>,
@@ -44,7 +47,7 @@ pub(crate) struct MessageType {
 
 #[derive(Clone, Debug)]
 pub(crate) struct FieldType {
-    /// An extension has its full name.
+    /// For an extension, this is the full name.
     pub(crate) name: String,
     pub(crate) json_name: String,
     pub(crate) number: u32,
@@ -71,7 +74,7 @@ pub(crate) enum Kind {
     Group(usize),
 }
 
-/// The label as the text has it.
+/// The label as it is written in the schema text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Label {
     None,
@@ -81,13 +84,14 @@ pub(crate) enum Label {
 }
 
 impl Types {
-    /// Follows a record's indexes through all messages. Returns `None` for a map's entry, which no record is.
+    /// Resolves a record's message indexes, counting map entries as messages. Returns `None` if they select a
+    /// map entry, because that is never the type of a record.
     pub(crate) fn with_map_entries(&self, indexes: &[usize]) -> Option<usize> {
         let found = self.follow(indexes, |nested| &nested.all)?;
         (!self.messages[found].is_map_entry).then_some(found)
     }
 
-    /// Follows a record's indexes through the messages that are no entries of maps.
+    /// Resolves a record's message indexes without counting map entries.
     pub(crate) fn without_map_entries(&self, indexes: &[usize]) -> Option<usize> {
         self.follow(indexes, |nested| &nested.without_map_entries)
     }
@@ -99,7 +103,7 @@ impl Types {
         inner.iter().try_fold(outermost, |outer, &index| pick(&self.messages[outer].nested, index))
     }
 
-    /// Returns the name of a type. That of a message or enum is the full one.
+    /// Returns the name of a type, which is fully qualified for a message or enum.
     pub(crate) fn name(&self, kind: Kind) -> String {
         match kind {
             Kind::Scalar(scalar) => scalar.as_str_name()["TYPE_".len()..].to_ascii_lowercase(),

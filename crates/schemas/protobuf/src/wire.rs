@@ -1,4 +1,5 @@
-//! The pieces of Protobuf's wire format. Each reader advances its slice, and returns `None` for broken bytes.
+//! Primitives of Protobuf's wire format. Each reading function advances its slice, and returns `None` for
+//! malformed input.
 
 use prost_reflect::prost::encoding::encode_varint;
 
@@ -17,7 +18,7 @@ pub(crate) const MAX_NUMBER: i32 = (1 << 29) - 1;
 pub(crate) enum Raw<'a> {
     /// A varint, or the bits of a number with a fixed size.
     Number(u64),
-    /// The content of a value with a length, or of a group.
+    /// The content of a length-delimited value or of a group.
     Bytes(&'a [u8]),
 }
 
@@ -51,7 +52,7 @@ pub(crate) fn tag(rest: &mut &[u8]) -> Option<(u32, u8)> {
     (tag >= 8).then_some((tag >> 3, (tag & 7) as u8))
 }
 
-/// Returns the bytes that follow a length.
+/// Reads a length-delimited value.
 #[inline(always)]
 pub(crate) fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(varint(rest)?).ok()?;

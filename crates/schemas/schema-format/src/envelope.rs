@@ -1,7 +1,9 @@
-//! The bytes with which a serializer names the schema of a key or value. Reading them allocates nothing.
+//! The wire format with which a serializer identifies the schema of a key or value. Parsing it does not
+//! allocate.
 //!
-//! The id is the byte 0 and four bytes, or the byte 1 and a GUID. It precedes the payload, or is in a header.
-//! Protobuf's message indexes follow the id in either place: a count and the indexes, as zigzag varints.
+//! The schema id is either the byte 0 followed by a four-byte id, or the byte 1 followed by a GUID. It is
+//! stored as a prefix of the payload or in a record header. In both places, Protobuf's message indexes follow
+//! the id: first their count and then the indexes, all as zigzag varints.
 
 use crate::limits::MAX_DEPTH;
 
@@ -10,7 +12,7 @@ pub const KEY_HEADER: &[u8] = b"__key_schema_id";
 /// The header with the id of the value's schema.
 pub const VALUE_HEADER: &[u8] = b"__value_schema_id";
 
-/// The name of a schema in a record.
+/// The identifier by which a record refers to a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
     /// An id, which is unique within a context.
@@ -19,10 +21,10 @@ pub enum SchemaId {
     Guid([u8; 16]),
 }
 
-/// Room for the indexes of a Protobuf message.
+/// A buffer for the indexes of a Protobuf message.
 pub type Indexes = [usize; MAX_DEPTH];
 
-/// A key or value that names its schema.
+/// A key or value, split into its schema id and its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope<'a> {
     /// The schema.
@@ -36,7 +38,8 @@ pub struct Envelope<'a> {
 impl<'a> Envelope<'a> {
     /// Splits a key or value. `header` is the value of its last [`KEY_HEADER`] or [`VALUE_HEADER`].
     ///
-    /// A header wins over a prefix, as in the deserializers. Returns `None` if there is no valid id.
+    /// A header takes precedence over a prefix, as in the deserializers. Returns `None` if there is no valid
+    /// id.
     #[inline]
     pub fn split(header: Option<&'a [u8]>, data: &'a [u8]) -> Option<Self> {
         let (id, rest) = match header.unwrap_or(data).split_first()? {
@@ -60,7 +63,7 @@ impl<'a> Envelope<'a> {
     pub fn message<'r>(&self, room: &'r mut Indexes) -> Option<(&'r [usize], &'a [u8])> {
         let mut rest = self.in_header.unwrap_or(self.payload);
         let count = take_varint(&mut rest)?;
-        // A lone 0 stands for the first message.
+        // A single 0 is shorthand for the first message.
         room[0] = 0;
         for index in room.get_mut(..count)? {
             *index = take_varint(&mut rest)?;
@@ -69,7 +72,7 @@ impl<'a> Envelope<'a> {
     }
 }
 
-/// Takes a zigzag varint of 32 bits. `None` if it is negative, too long, or cut.
+/// Reads a 32-bit zigzag varint. `None` if it is negative, too long, or truncated.
 #[inline]
 fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
     let last = bytes.iter().take(5).position(|byte| *byte < 0x80)?;
@@ -79,7 +82,7 @@ fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
     u32::try_from(zigzag).ok().filter(|it| it.is_multiple_of(2)).map(|it| it as usize / 2)
 }
 
-/// Returns the bytes that name a schema. `message` has Protobuf's indexes, and is empty for other formats.
+/// Encodes a schema id, followed by Protobuf's message indexes. `message` is empty for other formats.
 pub fn head(id: SchemaId, message: &[usize]) -> Vec<u8> {
     let mut bytes = match id {
         SchemaId::Id(id) => [&[0], &id.to_be_bytes()[..]].concat(),

@@ -1,7 +1,8 @@
-//! JSON that keeps the order of its keys and the digits of its numbers.
+//! A JSON value that preserves the order of its keys and the digits of its numbers.
 //!
-//! A schema's GUID is a hash of its printed text, so printing must change neither. serde_json checks
-//! the text. Its own value sorts keys and rounds numbers. Its features against that would affect all crates.
+//! A schema's GUID is a hash of its printed text, so printing must change neither. serde_json's `Value` sorts
+//! keys and rounds numbers, and the Cargo features that prevent this would affect all crates. This module
+//! therefore lets serde_json validate the text, but builds its own value.
 
 use std::{collections::HashMap, fmt};
 
@@ -29,16 +30,16 @@ pub enum Json {
 }
 
 impl Json {
-    /// Parses a text. A repeated key keeps its first place and its last value, as in Java.
+    /// Parses a text. A repeated key keeps its first position and its last value, as in Java.
     ///
     /// # Errors
-    /// The text is no JSON, or is nested deeper than [`MAX_DEPTH`].
+    /// The text is not valid JSON, or is nested deeper than [`MAX_DEPTH`].
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         serde_json::from_str::<IgnoredAny>(text).map_err(no_json)?;
         Self::take(&mut &*text, MAX_DEPTH)
     }
 
-    /// Takes the next value from the rest of a valid text.
+    /// Parses the next value from the remainder of a text that is known to be valid.
     fn take(rest: &mut &str, depth_left: usize) -> Result<Self, Invalid> {
         *rest = rest.trim_start_matches(is_gap);
         Ok(match rest.bytes().next() {
@@ -51,7 +52,7 @@ impl Json {
                 while !take_end(rest) {
                     items.push(Self::take(rest, depth_left - 1)?);
                 }
-                // With their spare room, nested arrays would take 64 times the size of their text.
+                // With their spare capacity, nested arrays would take 64 times the size of their text.
                 items.shrink_to_fit();
                 Self::Array(items)
             }
@@ -72,7 +73,7 @@ impl Json {
         })
     }
 
-    /// Returns the member with this key, if this is an object. It looks at each member.
+    /// Returns the member with this key, if this is an object. The search is linear.
     pub fn get(&self, key: &str) -> Option<&Self> {
         let Self::Object(members) = self else { return None };
         members.iter().find(|(name, _)| name == key).map(|(_, value)| value)
@@ -85,7 +86,7 @@ impl Json {
 }
 
 fn no_json(error: serde_json::Error) -> Invalid {
-    Invalid(format!("The text is no valid JSON: {error}."))
+    Invalid(format!("The text is not valid JSON: {error}."))
 }
 
 /// True for the characters between two values.
@@ -93,7 +94,7 @@ fn is_gap(character: char) -> bool {
     WHITE_SPACE.contains(&character) || matches!(character, ',' | ':')
 }
 
-/// True if an array or an object ends here. Takes the gap, and the closing bracket if there is one.
+/// True if an array or an object ends here. Consumes the separators, and the closing bracket if there is one.
 fn take_end(rest: &mut &str) -> bool {
     *rest = rest.trim_start_matches(is_gap);
     rest.strip_prefix([']', '}']).map(|after| *rest = after).is_some() || rest.is_empty()
@@ -116,19 +117,20 @@ fn take_word<'a>(rest: &mut &'a str) -> &'a str {
 /// Returns the keys of an object in their order, each with the unchanged text of its value.
 ///
 /// # Errors
-/// The text is no JSON, or no object.
+/// The text is not valid JSON, or is not an object.
 pub fn members(text: &str) -> Result<Vec<(String, &str)>, serde_json::Error> {
     let Some(parts) = keys_and_values(text) else {
-        // Only the whole text gives an error with the right line and column.
+        // Parse the whole text again, because only that gives an error with the right line and column.
         let error = serde_json::from_str::<HashMap<String, IgnoredAny>>(text).err();
         return Err(error.unwrap_or_else(|| serde::de::Error::custom("expected an object")));
     };
     parts.chunks_exact(2).map(|pair| Ok((serde_json::from_str(pair[0])?, pair[1]))).collect()
 }
 
-/// Returns the texts of an object's keys and values, in turn.
+/// Returns the raw texts of an object's keys and values, alternating.
 ///
-/// serde_json's `RawValue` would do this. But its feature lets any JSON nest beyond the parser's limit.
+/// serde_json's `RawValue` would do this, but enabling its Cargo feature lets any JSON input nest beyond the
+/// parser's depth limit.
 fn keys_and_values(text: &str) -> Option<Vec<&str>> {
     let inner = text.trim_matches(WHITE_SPACE).strip_prefix('{')?.strip_suffix('}')?;
     let mut rest = inner.trim_matches(WHITE_SPACE);
@@ -144,16 +146,17 @@ fn keys_and_values(text: &str) -> Option<Vec<&str>> {
     parts.len().is_multiple_of(2).then_some(parts)
 }
 
-/// Returns the bytes of the value at the start of a text.
+/// Returns the length in bytes of the value at the start of a text.
 fn value_len(text: &str) -> Option<usize> {
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
     Some(values.byte_offset())
 }
 
-/// Returns the bytes of the string at the start of a text, if it has only the most common escapes.
+/// Returns the length in bytes of the string at the start of a text, if it has only the most common escapes.
 ///
-/// A stored schema has a quote in every few bytes. serde_json took a fifth of a load to skip them.
+/// This is a fast path. A stored schema has an escaped quote every few bytes, and serde_json spent a fifth of
+/// the loading time on skipping them.
 fn plain_string_len(text: &str) -> Option<usize> {
     let mut bytes = text.strip_prefix('"')?.bytes();
     loop {
@@ -259,7 +262,8 @@ mod tests {
         }
     }
 
-    /// Any crate could switch the feature `raw_value` on. Each string with this key would get a new limit.
+    /// Any crate could enable serde_json's feature `raw_value`. Each string under this key would then be
+    /// parsed with a fresh depth limit.
     #[test]
     fn keeps_a_string_when_it_has_the_key_of_raw_values() {
         let text = r#"{"$serde_json::private::RawValue":"[]"}"#;

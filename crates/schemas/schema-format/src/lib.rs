@@ -1,21 +1,22 @@
 //! The interface between the schema registry and its formats: Avro, Protobuf and JSON Schema.
 //!
-//! Schemas and payloads are hostile input. No function of a [`Schema`] panics, opens a file or a connection,
-//! or exceeds the [`limits`].
+//! Schemas and payloads are untrusted input. No function of a [`Schema`] panics, opens a file or a
+//! connection, or exceeds the [`limits`].
 
 pub mod envelope;
 pub mod json;
 pub mod limits;
 
-/// A schema, a payload or a value is not acceptable. The text names the place and the rule.
+/// The error for an invalid schema, payload or value. The message says where the problem is and which rule is
+/// violated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
 
-/// A schema that another one uses.
+/// A schema that another schema references.
 #[derive(Clone, Copy, Debug)]
 pub struct Referenced<'a> {
-    /// The name under which it is used: a type in Avro, a file in Protobuf, an address in JSON Schema.
+    /// The name under which it is referenced: a type in Avro, a file in Protobuf, an address in JSON Schema.
     pub name: &'a str,
     /// Its stored text.
     pub text: &'a str,
@@ -24,9 +25,9 @@ pub struct Referenced<'a> {
 /// The ways to print a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// The text that a registration stores. It has no comments, and fixed white space.
+    /// The text that is stored when a schema is registered. It has no comments, and canonical white space.
     Stored,
-    /// The text for `normalize=true`. It also has a fixed order, wherever the order means nothing.
+    /// The text for `normalize=true`. It also has a canonical order wherever the order has no meaning.
     Normalized,
     /// The text for `format=serialized`: Protobuf's descriptor in base64. Other formats print `Stored`.
     Serialized,
@@ -40,7 +41,7 @@ pub enum Policy {
     /// Old data may have any property that its schema allows.
     #[default]
     Strict,
-    /// Old data is taken to have only the properties that its schema names.
+    /// Old data is assumed to have only the properties that its schema declares.
     Lenient,
 }
 
@@ -57,28 +58,30 @@ pub struct Comparison {
 
 /// A parsed schema with all its references.
 ///
-/// `message` selects one of Protobuf's messages by its indexes, as records do: `[1, 0]` is the first message
-/// within the second one. Other formats ignore it.
+/// `message` selects a Protobuf message by its indexes, as records do: `[1, 0]` is the first message nested
+/// in the second one. Other formats ignore it.
 pub trait Schema: Send + Sync + Sized {
-    /// Parses a schema. `references` has direct and indirect ones, each once and after those that it uses.
+    /// Parses a schema. `references` lists its direct and indirect references, each one once and after its
+    /// own dependencies.
     ///
     /// # Errors
-    /// The text or a reference is no valid schema, a reference is missing, or a limit is exceeded.
+    /// The text or a reference is not a valid schema, a reference is missing, or a limit is exceeded.
     fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid>;
 
     /// Returns a text that parses to the same schema.
     fn print(&self, form: Form) -> String;
 
-    /// Tells whether this schema can read the data of `writer`. Too much work counts as a problem.
+    /// Checks whether this schema can read data that was written with `writer`. Exceeding the step limit is
+    /// reported as a problem.
     fn reads(&self, writer: &Self, policy: Policy) -> Comparison;
 
-    /// Returns the name that `RecordNameStrategy` takes as the subject, if the schema has one.
+    /// Returns the name that `RecordNameStrategy` uses as the subject, if the schema has one.
     fn record_name(&self, message: &[usize]) -> Option<String>;
 
     /// Checks a payload, which begins after the id and the message's indexes.
     ///
     /// # Errors
-    /// The payload does not fit the schema, has bytes after its end, or exceeds a limit.
+    /// The payload does not match the schema, has trailing bytes, or exceeds a limit.
     fn check(&self, message: &[usize], payload: &[u8]) -> Result<(), Invalid>;
 
     /// Returns a payload as JSON. Memory stays within a small multiple of `max_bytes` and of the payload.
@@ -87,9 +90,9 @@ pub trait Schema: Send + Sync + Sized {
     /// The payload fails [`check`](Self::check), or its JSON is longer than `max_bytes`.
     fn decode(&self, message: &[usize], payload: &[u8], max_bytes: usize) -> Result<String, Invalid>;
 
-    /// Returns the payload for JSON in the form of [`decode`](Self::decode).
+    /// Encodes JSON as a payload. This is the inverse of [`decode`](Self::decode).
     ///
     /// # Errors
-    /// The text is no JSON, or does not fit the schema.
+    /// The text is not valid JSON, or does not match the schema.
     fn encode(&self, message: &[usize], json: &str) -> Result<Vec<u8>, Invalid>;
 }

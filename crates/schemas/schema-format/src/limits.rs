@@ -1,4 +1,4 @@
-//! Limits for schemas and payloads, and a counter for the work on them.
+//! Limits for schemas and payloads, and a step budget that bounds the work spent on them.
 
 use std::cell::Cell;
 
@@ -8,26 +8,25 @@ use crate::Invalid;
 pub const MAX_SCHEMA_BYTES: usize = 1 << 20;
 /// Maximum nesting of a schema or a payload. Deeper ones are refused, so that a stack of 2 MiB suffices.
 pub const MAX_DEPTH: usize = 100;
-/// Maximum [`Steps`] of one parse or one comparison. Beyond them, the schema is refused.
+/// Maximum [`Steps`] for one parse or one comparison. A schema that needs more is rejected.
 pub const MAX_STEPS: usize = 2_000_000;
 /// Maximum number of problems, and of warnings, in a comparison. Further ones are left out.
 pub const MAX_FINDINGS: usize = 20;
 
 thread_local! {
-    /// The steps that all finished pieces of work have taken on this thread.
+    /// The total steps used by all [`Steps`] budgets that were dropped on this thread.
     static TAKEN: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Returns the result of `work`, and the [`Steps`] that it has taken.
-///
-/// So a caller can limit the sum of many parses and comparisons.
+/// Runs `work`, and returns its result and the number of [`Steps`] that it used, so that a caller can limit
+/// the total for many parses and comparisons.
 pub fn count_steps<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = TAKEN.get();
     let result = work();
     (result, TAKEN.get().wrapping_sub(before))
 }
 
-/// The steps that a piece of work may still take. A step visits one field, branch or value.
+/// A budget of steps for one operation. A step visits one field, branch or value.
 #[derive(Debug)]
 pub struct Steps {
     allowed: usize,
@@ -35,15 +34,15 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// Allows this many steps.
+    /// Creates a budget of this many steps.
     pub fn new(steps: usize) -> Self {
         Self { allowed: steps, left: steps }
     }
 
-    /// Takes `steps` of those that are left.
+    /// Charges `steps` to the budget.
     ///
     /// # Errors
-    /// Too few are left. All later calls fail, too.
+    /// The budget is exhausted. All later calls fail, too.
     pub fn take(&mut self, steps: usize) -> Result<(), Invalid> {
         self.left = self.left.saturating_sub(steps);
         if self.left == 0 {

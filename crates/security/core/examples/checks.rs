@@ -1,6 +1,7 @@
-//! Measures checks against ten thousand ACLs: `cargo run --release -p ottla-security-core --example checks`.
+//! Benchmarks authorization with ten thousand ACLs: `cargo run --release -p ottla-security-core --example
+//! checks`.
 //!
-//! Every request is checked, so this time is part of each Produce and Fetch.
+//! Every request is authorized, so this cost is added to each Produce and Fetch.
 #![expect(clippy::disallowed_methods, reason = "a measurement needs a clock")]
 
 use std::{hint::black_box, net::IpAddr, time::Instant};

@@ -1,4 +1,4 @@
-//! Access control lists (KIP-11): which principal may do which operation on which resource.
+//! Access control lists (KIP-11): which principal may perform which operation on which resource.
 
 mod authorizer;
 mod completeness;

@@ -1,12 +1,12 @@
-//! Regular expressions in Java's syntax, for the rules that make names of users.
+//! Regular expressions in Java's syntax, for the rules that map certificate and Kerberos names to user names.
 
 use fancy_regex::{Error, Regex, RegexBuilder};
 
-/// Maximum number of steps back in one search. Only look-around and back references need any. Beyond the
-/// limit, the search fails and the client is refused.
+/// Backtracking limit for one search. Only look-around and backreferences need backtracking. If the limit is
+/// exceeded, the search fails and the client is rejected.
 const MAX_BACKTRACKS: usize = 100_000;
 
-/// Names of the classes such as `\p{Alnum}`, which have only ASCII characters in Java.
+/// The POSIX character classes, such as `\p{Alnum}`, which match only ASCII characters in Java.
 const POSIX_CLASSES: [&str; 13] = [
     "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
     "XDigit", "Space",
@@ -22,8 +22,8 @@ pub(crate) fn partial(pattern: &str) -> Result<Regex, Error> {
     compile(&translate(pattern))
 }
 
-/// Returns the message for a search that has failed. Later rules must not be tried, because they would make
-/// another user.
+/// Returns the error message for a search that could not be completed. The caller must not fall through to
+/// later rules, because they would map the client to a different user.
 pub(crate) fn failure(name: &str, error: &Error) -> String {
     format!("A rule cannot be applied to {name}: {error}. Simplify its pattern")
 }
@@ -32,7 +32,7 @@ fn compile(pattern: &str) -> Result<Regex, Error> {
     RegexBuilder::new(pattern).backtrack_limit(MAX_BACKTRACKS).build()
 }
 
-/// Replaces the escapes that the library does not know, or understands differently.
+/// Rewrites the escapes that `fancy_regex` does not support or interprets differently from Java.
 fn translate(pattern: &str) -> String {
     let mut out = String::new();
     let mut rest = pattern;
@@ -48,7 +48,7 @@ fn translate(pattern: &str) -> String {
         } else if let Some((members, after)) = class(letter, rest) {
             out.push_str(&format!("[{}{members}]", if letter.is_uppercase() { "^" } else { "" }));
             rest = after;
-            // A hyphen after a class stands for itself, as in `[\w-.]`.
+            // A hyphen after a character class is a literal, as in `[\w-.]`.
             if let Some(after) = rest.strip_prefix('-') {
                 out.push_str(&literal('-'));
                 rest = after;
@@ -62,8 +62,8 @@ fn translate(pattern: &str) -> String {
     out + rest
 }
 
-/// Returns the members of the class that an escape names, and the text after the escape. `rest` follows the
-/// letter.
+/// If the escape denotes a character class, returns the members of the class and the text after the escape.
+/// `rest` is the text after `letter`.
 fn class(letter: char, rest: &str) -> Option<(String, &str)> {
     let members = match letter.to_ascii_lowercase() {
         'd' => "[:digit:]",

@@ -1,5 +1,5 @@
-//! `sasl.kerberos.principal.to.local.rules`: turns a Kerberos principal into the name of a user. The syntax
-//! is that of `auth_to_local` in `krb5.conf`.
+//! `sasl.kerberos.principal.to.local.rules`: maps a Kerberos principal to a user name. The syntax is that of
+//! `auth_to_local` in `krb5.conf`.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,7 @@ use crate::{
     principal_rules::{Case, replace},
 };
 
-/// Parts of a rule. The pattern is Kafka's.
+/// Splits a rule into its parts, with the same pattern as Kafka.
 static RULE: LazyLock<Regex> = LazyLock::new(|| {
     let pattern =
         r"^(?:(DEFAULT)|RULE:\[(\d*):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g)?)?/?([LU])?)$";
@@ -25,14 +25,14 @@ pub struct KerberosNames {
 
 #[derive(Clone, Debug)]
 enum Rule {
-    /// Uses the first part of principals of the default realm.
+    /// Maps a principal of the default realm to its first component.
     Default,
     Replace {
-        /// Number of parts before the realm that the principal must have.
+        /// Number of components that the principal must have, not counting the realm.
         parts: usize,
-        /// The name, in which `$0` stands for the realm, and `$1` for the first part.
+        /// Template for the name, in which `$0` is the realm and `$1` the first component.
         format: String,
-        /// Matches the whole name that `format` makes.
+        /// The rule applies only if this matches the whole name produced by `format`.
         filter: Option<fancy_regex::Regex>,
         substitution: Option<Box<Substitution>>,
         case: Case,
@@ -56,7 +56,7 @@ impl KerberosNames {
         Ok(Self { rules: rules.iter().map(parse).collect::<Result<_, _>>()? })
     }
 
-    /// Returns the name of the user with this principal. `realm` is the default realm.
+    /// Maps a principal to a user name. `realm` is the default realm.
     ///
     /// # Errors
     /// A message for the log. The client must be refused.
@@ -104,7 +104,8 @@ impl Rule {
         })
     }
 
-    /// Returns the name of the user. `parts` has the realm, then the parts before it.
+    /// Returns the user name, or `None` if the rule does not match. `parts` is the realm followed by the
+    /// principal's components.
     fn apply(&self, parts: &[&str], realm: &str) -> Option<fancy_regex::Result<String>> {
         let Self::Replace { parts: count, format, filter, substitution, case } = self else {
             return (parts[0] == realm).then(|| Ok(parts[1].to_owned()));
@@ -130,7 +131,7 @@ impl Rule {
     }
 }
 
-/// Replaces `$0`, `$1` and `$2` by the parts. Returns `None` if there is no such part.
+/// Replaces `$0`, `$1` and `$2` with the elements of `parts`. Returns `None` if an index is out of range.
 fn fill(format: &str, parts: &[&str]) -> Option<String> {
     let mut texts = format.split('$');
     let mut name = texts.next()?.to_owned();

@@ -1,6 +1,6 @@
-//! Rules of security: the identity of clients, how they prove it, what they may do, and how much.
+//! Security logic: principals, authentication, authorization and quotas.
 //!
-//! This crate is pure. It has no socket, file, clock or source of randomness.
+//! This crate is pure: it uses no sockets, files, clocks or sources of randomness.
 
 pub mod acl;
 mod java_pattern;

@@ -13,7 +13,8 @@ const VERSION: i16 = 0;
 pub struct Principal {
     text: Arc<str>,
     kind_len: usize,
-    /// True if the client authenticated with a delegation token (KIP-48). It then must not create tokens.
+    /// True if the client authenticated with a delegation token (KIP-48), in which case it must not create
+    /// tokens.
     pub has_token: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `ssl.principal.mapping.rules`: turns the name in a certificate into the name of a user (KIP-371).
+//! `ssl.principal.mapping.rules`: maps the distinguished name of a certificate to a user name (KIP-371).
 
 use std::sync::LazyLock;
 
@@ -6,7 +6,7 @@ use regex::Regex;
 
 use crate::java_pattern;
 
-/// Finds one rule, and the comma after it. The pattern is Kafka's.
+/// Matches one rule and the comma after it, with the same pattern as Kafka.
 static RULE: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"^\s*(?:(DEFAULT)|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))\s*(?:,\s*|$)";
     Regex::new(pattern).expect("a valid pattern")
@@ -31,7 +31,7 @@ enum Rule {
     },
 }
 
-/// Change of letters at the end of a rule.
+/// The case conversion that a rule's suffix selects.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Case {
     Keep,
@@ -40,7 +40,7 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    /// Returns the change for the end of a rule: `L`, `U` or nothing.
+    /// Parses the suffix of a rule: `L`, `U` or nothing.
     pub(crate) fn of(letter: &str) -> Self {
         match letter {
             "L" => Self::Lower,
@@ -59,7 +59,7 @@ impl Case {
 }
 
 impl PrincipalRules {
-    /// Parses rules such as `RULE:^CN=(.*?),.*$/$1/L,DEFAULT`. No rules mean `DEFAULT`.
+    /// Parses rules such as `RULE:^CN=(.*?),.*$/$1/L,DEFAULT`. An empty string is equivalent to `DEFAULT`.
     ///
     /// # Errors
     /// A message with the first malformed rule.
@@ -85,11 +85,11 @@ impl PrincipalRules {
         Ok(Self { rules, text: text.to_owned() })
     }
 
-    /// Returns the name of a user for the distinguished name in its certificate.
+    /// Maps the distinguished name of a certificate to a user name.
     ///
     /// # Errors
-    /// Kafka's message if no rule matches, or a message if a rule takes too many steps. The connection must
-    /// then be refused.
+    /// Kafka's message if no rule matches, or a message if a rule exceeds the backtracking limit. The
+    /// connection must then be refused.
     pub fn user(&self, name: &str) -> Result<String, String> {
         let found = self.rules.iter().find_map(|rule| rule.apply(name));
         let found = found.ok_or_else(|| format!("No rules apply to {name}, rules {}", self.text))?;
@@ -106,8 +106,8 @@ impl Rule {
     }
 }
 
-/// Replaces `$1` by the first group and `${name}` by a named one, as Java does. A number without a group
-/// stays as it is.
+/// Expands references to capture groups, such as `$1` and `${name}`, as Java does. A reference to a group
+/// that does not exist is left unchanged.
 pub(crate) fn replace(replacement: &str, groups: &fancy_regex::Captures<'_, str>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();
@@ -130,7 +130,7 @@ pub(crate) fn replace(replacement: &str, groups: &fancy_regex::Captures<'_, str>
                 };
                 chars.next();
                 let mut group = first as usize;
-                // More digits belong to the number as long as the group exists.
+                // Further digits are part of the group number as long as a group with that number exists.
                 while let Some(next) = chars.peek().and_then(|c| c.to_digit(10))
                     && group * 10 + (next as usize) < groups.len()
                 {
@@ -186,7 +186,7 @@ mod tests {
             (r"(.*)\Q,O=(x)/$1/", "CN=a,O=(x)", "CN=a"),
             (r"CN=\<(\S+)\h\W\>/$1/", "CN=<a !>", "a"),
             (r"CN=\\Q(.)/$1/", r"CN=\Qa", "a"),
-            // Java's classes have only ASCII characters.
+            // In Java, these character classes match only ASCII.
             (r"CN=(\w+)/$1/", "CN=J\u{f6}rg", "CN=J\u{f6}rg"),
             (r"CN=(\p{L}+)/$1/", "CN=J\u{f6}rg", "J\u{f6}rg"),
         ] {

@@ -1,13 +1,13 @@
-//! Quotas of clients (KIP-13, KIP-55, KIP-124, KIP-599): how much each client may use, and how long a client
-//! above its quota must wait.
+//! Client quotas (KIP-13, KIP-55, KIP-124, KIP-599): how much each client may use, and how long a client that
+//! exceeds its quota is throttled.
 //!
-//! | Module | Rules |
+//! | Module | Responsibility |
 //! |---|---|
 //! | `limits` | which of the configured quotas applies to a client |
-//! | `usage` | what the clients of a quota have used, and the resulting throttle time |
-//! | `fetch` | the size of a consumer's response, and when it has no records |
-//! | `groups` | a bounded map of clients that share a quota |
-//! | `mutations` | budgets for the creation and deletion of partitions |
+//! | `usage` | the measured usage of a quota, and the resulting throttle time |
+//! | `fetch` | how large a consumer's response may be, and when it is sent without records |
+//! | `groups` | a bounded map with the state of each group of clients that share a quota |
+//! | `mutations` | token buckets for the creation and deletion of partitions |
 
 mod fetch;
 mod groups;
@@ -30,22 +30,22 @@ pub use limits::Limits;
 pub use mutations::{Mutations, Requester};
 pub use usage::Usage;
 
-/// A quota that brokers enforce on single requests.
+/// A type of quota that brokers enforce per request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuotaType {
     /// Bytes per second of Produce requests.
     Produce,
     /// Bytes per second of responses to consumers' Fetch requests.
     Fetch,
-    /// Time of this node's threads, in percent of one thread.
+    /// Thread time spent on requests, as a percentage of one thread.
     Request,
 }
 
 impl QuotaType {
-    /// All kinds.
+    /// All quota types.
     pub const ALL: [Self; 3] = [Self::Produce, Self::Fetch, Self::Request];
 
-    /// Returns the key of the quota's values.
+    /// Returns the name of the quota's config.
     #[must_use]
     pub fn key(self) -> &'static str {
         match self {
@@ -72,26 +72,26 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Returns a window for values of the configuration.
+    /// Creates a window from the configured number of samples and sample length.
     #[must_use]
     pub fn new(samples: usize, sample_seconds: i32) -> Self {
         Self { samples: samples.max(1), sample_ms: i64::from(sample_seconds.max(1)) * 1000 }
     }
 
-    /// Returns the time in seconds of all samples except one.
+    /// Returns the total length in seconds of the complete samples, that is, all but the current one.
     fn seconds_of_complete_samples(&self) -> f64 {
         (self.samples - 1) as f64 * self.sample_ms as f64 / 1000.0
     }
 }
 
-/// The quotas of a node, and what its clients have used. All connections share this value.
+/// The quotas of a node and the usage of its clients, shared by all connections.
 #[derive(Debug, Default)]
 pub struct Quotas {
     window: Window,
     /// `metrics.num.samples` and `metrics.sample.window.ms`.
     throttle_window: Window,
-    /// 0 while there are no quotas. Otherwise, changes whenever clients must call [`client`](Self::client)
-    /// again.
+    /// 0 while no quotas are configured. Otherwise, it changes whenever connections must refresh their cached
+    /// [`ClientQuotas`] by calling [`client`](Self::client) again.
     generation: AtomicU64,
     books: Mutex<Books>,
     exempt: OnceLock<Usage>,
@@ -99,31 +99,31 @@ pub struct Quotas {
 
 #[derive(Debug, Default)]
 struct Books {
-    /// Number of changes so far.
+    /// Counts the changes, and supplies the values of `generation`.
     changes: u64,
-    /// True if there is any quota of users or clients.
+    /// True if any user or client quota is configured.
     is_used: bool,
-    /// One book for each of [`QuotaType::ALL`].
+    /// One entry for each type in [`QuotaType::ALL`].
     books: [Book; QuotaType::ALL.len()],
 }
 
-/// The quotas of one kind.
+/// The configured limits and the measured usage for one quota type.
 #[derive(Debug, Default)]
 struct Book {
     limits: Limits,
     groups: Groups<Arc<Usage>>,
 }
 
-/// The quotas that apply to one client. `None` for a kind without any quota.
+/// The quotas that apply to one client. A quota type that does not limit the client is `None`.
 #[derive(Clone, Debug, Default)]
 pub struct ClientQuotas {
-    /// Value of [`Quotas::generation`] for which this is true.
+    /// The [`Quotas::generation`] for which these quotas are valid.
     pub generation: u64,
     usages: [Option<Arc<Usage>>; QuotaType::ALL.len()],
 }
 
 impl ClientQuotas {
-    /// Returns the client's use of one quota.
+    /// Returns the usage tracker for one quota type, or `None` if the client has no such quota.
     #[must_use]
     pub fn of(&self, kind: QuotaType) -> Option<&Usage> {
         self.usages[kind as usize].as_deref()
@@ -131,7 +131,7 @@ impl ClientQuotas {
 }
 
 impl Quotas {
-    /// Creates the state without any quota. Throttle times are averaged over `throttle_window`.
+    /// Creates an instance without any quotas. Throttle times are averaged over `throttle_window`.
     #[must_use]
     pub fn new(window: Window, throttle_window: Window) -> Self {
         Self { window, throttle_window, ..Self::default() }
@@ -158,7 +158,8 @@ impl Quotas {
             for (group, usage) in book.groups.iter() {
                 usage.set_limit(book.limits.of_group(group));
             }
-            // Requests in flight still use the deleted groups, which have no limit any more.
+            // Drop the groups that no longer have a limit. In-flight requests may still use them, but are not
+            // throttled.
             book.groups.keep(|usage| usage.is_limited());
         }
         let mutations = Limits::of(mutations::KEY, records);
@@ -166,7 +167,7 @@ impl Quotas {
         self.renew(&mut books);
     }
 
-    /// Returns the quotas of a client. As in Kafka, a client without client id has the empty one.
+    /// Returns the quotas of a client. As in Kafka, a missing client id is treated as the empty string.
     #[must_use]
     pub fn client(&self, user: &str, client_id: &str, now: Millis) -> ClientQuotas {
         let mut books = self.lock();
@@ -176,7 +177,7 @@ impl Quotas {
                 return None;
             }
             let group = book.limits.group(user, client_id);
-            // Clients without a limit need no place in the map.
+            // A client without a limit does not need an entry in the map.
             let limit = book.limits.of_group(&group)?;
             let new = || {
                 Arc::new(Usage::new(self.window, Some(limit), now).with_throttle_window(self.throttle_window))
@@ -191,7 +192,7 @@ impl Quotas {
         ClientQuotas { generation: self.generation(), usages }
     }
 
-    /// Returns the groups of clients that share a quota of this kind, with what they have used.
+    /// Returns each group of clients that share a quota of this type, with its usage.
     #[must_use]
     pub fn used(&self, kind: QuotaType, now: Millis) -> Vec<(Group, Arc<Usage>)> {
         let mut books = self.lock();
@@ -204,7 +205,8 @@ impl Quotas {
         used
     }
 
-    /// Returns the time of requests that no quota limits, in the unit of [`QuotaType::Request`].
+    /// Returns the thread time used by requests that are exempt from quotas, in the unit of
+    /// [`QuotaType::Request`].
     pub fn exempt(&self) -> &Usage {
         self.exempt.get_or_init(|| Usage::new(self.window, None, Millis(0)))
     }

@@ -1,7 +1,8 @@
-//! Requests that a node sends in the name of a user (ADR 0065).
+//! Signs and verifies the requests that a node sends on behalf of a user (ADR 0065).
 //!
-//! A principal does not show whether its sender is a node. So a node proves that it has the metadata log. The
-//! key is the incarnation id of a node: a random number that no response to a client contains.
+//! The receiver cannot tell from the sender's principal whether the sender is a node or an ordinary client. A
+//! node therefore proves that it has access to the metadata log, by attaching HMACs whose keys are the
+//! incarnation ids of nodes. These ids are random, and never appear in a response to a client.
 
 use core::net::{IpAddr, Ipv6Addr};
 
@@ -15,14 +16,15 @@ use crate::{Principal, sasl::scram::Hash};
 
 /// Maximum number of signatures in a proof. Further ones are ignored.
 const MAX_SIGNATURES: usize = 8;
-/// Size of a signature in bytes: the id of a node, and an HMAC with its key.
+/// Size of a signature in bytes: a node id, followed by an HMAC under that node's key.
 const SIGNATURE_BYTES: usize = 4 + 32;
-/// Tag of the proof in an Envelope. Kafka ignores it.
+/// The tagged field that carries the proof in an Envelope. Kafka ignores it.
 const PROOF_TAG: i32 = 10_001;
-/// The first signed field of an Envelope. It is no principal, so no proof fits both kinds of requests.
+/// The first signed field of an Envelope. It is not a valid principal, so a proof for an Envelope cannot be
+/// used for OttlaActAs, or vice versa.
 const ENVELOPE: &[u8] = b"Envelope";
 
-/// The true sender of a request that names another user.
+/// The actual sender of a request that is made on behalf of another user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relay {
     /// The identity with which the sender has authenticated.
@@ -32,7 +34,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Tag of the field in which an Envelope names the sender of OttlaActAs. Kafka ignores it.
+    /// The tagged field in which an Envelope identifies the sender of OttlaActAs. Kafka ignores it.
     pub const TAG: i32 = 10_000;
 
     /// Encodes the value of that field.
@@ -51,14 +53,14 @@ impl Relay {
     }
 }
 
-/// Adds the proof that a node sends this request. It uses the keys of the first few `nodes`, because the
-/// receiver's metadata may be older or newer than the sender's.
+/// Adds the proof that this request comes from a node. It signs with the keys of the first few `nodes` rather
+/// than just one, because the receiver's metadata may be older or newer than the sender's.
 pub fn sign(mut request: OttlaActAsRequest, image: &Image, nodes: &[NodeId]) -> OttlaActAsRequest {
     request.proof = proof(&[&request.principal, request.address.as_bytes()], image, nodes);
     request
 }
 
-/// True if a holder of the metadata log has signed this user and address.
+/// True if the request's user and address were signed by someone with access to the metadata log.
 pub fn is_from_node(request: &OttlaActAsRequest, image: &Image) -> bool {
     proves(&request.proof, &[&request.principal, request.address.as_bytes()], image)
 }
@@ -73,13 +75,13 @@ pub fn sign_envelope(mut envelope: EnvelopeRequest, image: &Image, sender: NodeI
     envelope
 }
 
-/// True if a holder of the metadata log has signed this Envelope.
+/// True if the Envelope was signed by someone with access to the metadata log.
 pub fn is_envelope_from_node(envelope: &EnvelopeRequest, image: &Image) -> bool {
     let proof = envelope.unknown_tagged_fields.get(&PROOF_TAG);
     proof.is_some_and(|proof| proves(proof, &[ENVELOPE, &digest(envelope)], image))
 }
 
-/// Reads a long request only once for all signatures.
+/// Hashes the Envelope, so that a large request is read only once rather than once per signature.
 fn digest(envelope: &EnvelopeRequest) -> Vec<u8> {
     let principal = envelope.request_principal.as_deref().unwrap_or_default();
     let relay = envelope.unknown_tagged_fields.get(&Relay::TAG).map_or(&[][..], |it| &it[..]);
@@ -104,7 +106,8 @@ fn proves(proof: &[u8], fields: &[&[u8]], image: &Image) -> bool {
 fn signature(fields: &[&[u8]], image: &Image, id: NodeId) -> Option<Vec<u8>> {
     let of_broker = image.broker(id).map(|broker| broker.incarnation_id);
     let key = of_broker.or_else(|| Some(image.controllers.get(&id)?.incarnation_id));
-    // Only Ottla's ids have the version 8. Apache Kafka prints its own, and a stopped controller has zeros.
+    // Only Ottla's incarnation ids (UUID version 8) are secret. Apache Kafka logs its own, and that of a
+    // stopped controller is all zeros.
     let key = key.filter(|key| key.get_version_num() == 8)?;
     Some([&id.to_be_bytes()[..], &chain(key.as_bytes(), fields)].concat())
 }
@@ -117,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns metadata whose brokers 0, 1, ... have these keys. The key 0 is not Ottla's.
+    /// Returns an image whose brokers 0, 1, ... have these keys. The key 0 yields an id that is not Ottla's.
     fn image(keys: &[u8]) -> Image {
         let mut image = Image::new();
         for (id, key) in (0..).zip(keys) {

@@ -1,12 +1,14 @@
 //! SASL: how clients and nodes authenticate.
 //!
-//! - [`Authentication`] is the server's state of one connection: handshake, tokens, and authentication again
-//!   (KIP-43, KIP-152, KIP-368).
+//! - [`Authentication`] is the server-side state of one connection: handshake, token exchange and
+//!   re-authentication (KIP-43, KIP-152, KIP-368).
 //! - [`Client`] authenticates this node to another one.
-//! - [`scram`] has the credentials of SCRAM.
-//! - [`KeySet`] has the keys that sign OAuth tokens, and [`Kerberos`] is the system's library for tickets.
+//! - [`scram`] contains the SCRAM credentials.
+//! - [`KeySet`] holds the keys that verify OAuth tokens, and [`Kerberos`] abstracts the system's Kerberos
+//!   library.
 //!
-//! Bytes go in and bytes come out. Callers pass the time and random numbers.
+//! This module does no I/O: it consumes and produces bytes, and callers supply the time and the random
+//! numbers.
 
 mod authentication;
 mod bearer;
@@ -23,5 +25,5 @@ pub use exchange::Surroundings;
 pub use gssapi::{Kerberos, SecurityContext};
 pub use jwt::{KeySet, KeySets, TokenError, expiry as token_expiry, token_in_response, unsigned_token};
 
-/// Random bytes for one step of a conversation.
+/// Random bytes for one step of an exchange.
 pub type Random = [u8; 32];

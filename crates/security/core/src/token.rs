@@ -1,8 +1,8 @@
-//! Delegation tokens (KIP-48): a client that has authenticated gets a token, and others can use the token to
-//! authenticate as this client.
+//! Delegation tokens (KIP-48): an authenticated client obtains a token, which others can then use to
+//! authenticate as that client.
 //!
-//! The metadata has the facts about a token. The secret of the cluster turns its id into its HMAC. Whoever
-//! knows the HMAC can use the token.
+//! The cluster metadata describes each token, but does not store its HMAC, which is computed from the token
+//! id and the cluster's secret. Anyone who knows the HMAC can use the token.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_codec::{messages::CreateDelegationTokenRequest, persisted::metadata::DelegationTokenRecord};
@@ -14,7 +14,8 @@ use crate::{Principal, sasl::scram::Hash};
 const MAX_PRINCIPAL_LENGTH: usize = 32_767;
 /// Maximum length of all renewers of a token together, in bytes. Requests with more are refused.
 const MAX_RENEWERS_LENGTH: usize = 64 << 10;
-/// Memory in bytes from which an owner gets no more tokens. Creating a token needs no permission.
+/// An owner gets no more tokens once its existing ones occupy this many bytes of memory. The limit is needed
+/// because creating a token requires no permission.
 const MAX_OWNED_BYTES: usize = 4 << 20;
 
 /// Returns the HMAC of a token. `secret` is `delegation.token.secret.key`.
@@ -22,8 +23,8 @@ pub fn hmac(secret: &str, id: &str) -> Vec<u8> {
     Hash::Sha512.hmac(secret.as_bytes(), id.as_bytes())
 }
 
-/// Returns the key of a token in an index by HMAC. The time of a search with these keys tells nothing about
-/// the HMACs in the index.
+/// Returns the key for looking up a token by its HMAC. The HMAC is hashed, so that the timing of a lookup
+/// reveals nothing about the HMACs in the index.
 pub fn index_key(hmac: &[u8]) -> Vec<u8> {
     Hash::Sha512.digest(hmac)
 }
@@ -52,8 +53,8 @@ pub fn are_users(request: &CreateDelegationTokenRequest) -> bool {
     request.renewers.iter().all(|renewer| *renewer.principal_type == *"User")
 }
 
-/// True if the principals of a new token can be stored. The record has the type in front of each name, so a
-/// name that fits into the request may be too long for the record.
+/// True if the principals of a new token are short enough to be stored. The record prefixes each name with
+/// its type, so a name that fits in the request may be too long for the record.
 pub fn fits(request: &CreateDelegationTokenRequest, client: &Principal) -> bool {
     let renewers = request.renewers.iter().map(|one| "User:".len() + one.principal_name.len());
     let owners = [owner(request, client).as_str().len(), client.as_str().len()];
@@ -61,7 +62,7 @@ pub fn fits(request: &CreateDelegationTokenRequest, client: &Principal) -> bool 
         && renewers.chain(owners).all(|length| length <= MAX_PRINCIPAL_LENGTH)
 }
 
-/// True if the owner may get another token, beside those of its tokens that are in `tokens`.
+/// True if the owner's existing tokens in `tokens` are below the memory limit, so that it may create another.
 pub fn has_room<'a>(owner: &Principal, tokens: impl Iterator<Item = &'a DelegationTokenRecord>) -> bool {
     let size = |token: &DelegationTokenRecord| {
         let principals = token.renewers.iter().chain([&token.owner, &token.requester]);
@@ -70,7 +71,7 @@ pub fn has_room<'a>(owner: &Principal, tokens: impl Iterator<Item = &'a Delegati
     tokens.filter(|token| *token.owner == *owner.as_str()).map(size).sum::<usize>() < MAX_OWNED_BYTES
 }
 
-/// True if the client may renew the token and end its lifetime. `client` has the form `User:alice`.
+/// True if the client may renew or expire the token. `client` has the form `User:alice`.
 pub fn belongs_to(token: &DelegationTokenRecord, client: &str) -> bool {
     *token.owner == *client || token.renewers.iter().any(|renewer| **renewer == *client)
 }

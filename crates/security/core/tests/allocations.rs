@@ -1,4 +1,4 @@
-//! Proves that checks of ACLs allocate nothing. They are part of each Produce and Fetch.
+//! Verifies that ACL checks do not allocate, because they run for every Produce and Fetch.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},

@@ -1,8 +1,8 @@
-//! Signatures that Java verifies and ring does not: ECDSA with SHA-512, the curve P-521, and RSA-PSS with
-//! other salts.
+//! Signature algorithms that Java supports but ring does not: ECDSA with SHA-512, the curve P-521, and
+//! RSA-PSS with other salt lengths.
 //!
-//! RustCrypto's libraries verify them. They are slower than ring, so they get only the signatures that ring
-//! does not have.
+//! They are verified with the RustCrypto libraries, which are slower than ring and are therefore used only
+//! for the algorithms that ring lacks.
 
 use std::sync::{LazyLock, OnceLock};
 
@@ -16,10 +16,11 @@ use rustls::{
 };
 use sha2::{Digest, Sha256, Sha384, Sha512, digest::FixedOutputReset};
 
-/// Length of the salt of RSA-PSS in bytes, if the name of the algorithm has none (RFC 4055).
+/// The RSA-PSS salt length in bytes if the algorithm identifier does not specify one (RFC 4055).
 const DEFAULT_SALT: u16 = 20;
 
-/// Usual sizes of RSA keys in bytes. OpenSSL before 3.1 takes the longest salt that fits the key.
+/// Common RSA key sizes in bytes. They determine the salt lengths to support, because OpenSSL before 3.1 uses
+/// the longest salt that fits the key.
 const RSA_KEY_BYTES: [u16; 3] = [256, 384, 512];
 
 static ADDED: LazyLock<Vec<Algorithm>> = LazyLock::new(|| {
@@ -62,7 +63,7 @@ pub(crate) fn extend(ring: WebPkiSupportedAlgorithms) -> WebPkiSupportedAlgorith
     })
 }
 
-/// True if the algorithm is one of this module.
+/// True if the algorithm is implemented by this module rather than by ring.
 pub(crate) fn is_slow(algorithm: &dyn SignatureVerificationAlgorithm) -> bool {
     let names = (algorithm.public_key_alg_id(), algorithm.signature_alg_id());
     ADDED.iter().any(|one| (one.public_key_alg_id(), one.name) == names)
@@ -88,7 +89,7 @@ enum Hash {
 struct Algorithm {
     key: Key,
     hash: Hash,
-    /// Name of the signature in certificates. webpki compares its bytes.
+    /// The signature algorithm identifier used in certificates, which webpki compares byte for byte.
     name: AlgorithmIdentifier,
 }
 
@@ -102,8 +103,8 @@ impl Algorithm {
         Self { key, hash, name }
     }
 
-    /// Takes the name of the usual RSA-PSS with this hash, and replaces its last parameter: the length of the
-    /// salt.
+    /// Builds an RSA-PSS algorithm by taking the standard identifier for this hash and replacing its last
+    /// parameter, the salt length.
     fn pss(hash: Hash, salt: u16) -> Option<Self> {
         let usual = match hash {
             Hash::Sha256 => alg_id::RSA_PSS_SHA256,
@@ -146,7 +147,7 @@ impl Algorithm {
     }
 }
 
-/// Reads an RSA key of 2048 to 4096 bits. Shorter keys are not secure, and longer ones take too much time.
+/// Parses an RSA key of 2048 to 4096 bits. Shorter keys are insecure, and longer ones are too slow to verify.
 fn rsa_key(key: &[u8]) -> Option<rsa::PublicKey> {
     let [modulus, exponent] = Vec::<UintRef<'_>>::from_der(key).ok()?[..] else { return None };
     let number = |number: UintRef<'_>| BoxedUint::from_be_slice_vartime(number.as_bytes());

@@ -1,4 +1,4 @@
-//! Names in X.509 certificates.
+//! Extracts names from X.509 certificates, and determines whether a certificate is a CA.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,7 @@ use x509_cert::{
     name::Name,
 };
 
-/// Attributes that RFC 2253 writes with a keyword. All others have their number.
+/// The attributes that RFC 2253 writes with a keyword. All others are written with their OID.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -25,7 +25,7 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// The names of a certificate's owner.
+/// The subject names of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateNames {
     /// Distinguished name, such as `CN=alice,O=Example`. Its format is that of Java's
@@ -35,8 +35,8 @@ pub struct CertificateNames {
     pub common_name: Option<String>,
     /// Subject alternative names, each as its DER encoding.
     pub alternatives: Vec<Vec<u8>>,
-    /// True if an alternative name is a host name. Then the common name is no host name. As in Java,
-    /// addresses do not count.
+    /// True if a subject alternative name is a DNS name, in which case the common name is not used as a host
+    /// name. As in Java, IP addresses do not count.
     pub has_hosts: bool,
 }
 
@@ -56,9 +56,9 @@ impl CertificateNames {
     }
 }
 
-/// True if a certificate in DER encoding may sign others. Certificates before version 3 have no field for
-/// that. Such a certificate may sign others if it is its own issuer, as old root certificates are.
-/// False if the certificate is malformed.
+/// True if a DER-encoded certificate may sign other certificates, and false if it is malformed. Certificates
+/// before version 3 have no extension that says so, and count as CAs if they are self-issued, as old root
+/// certificates are.
 pub fn is_ca(certificate: &[u8]) -> bool {
     let Ok(certificate) = Certificate::from_der(certificate) else { return false };
     let certificate = certificate.tbs_certificate();
@@ -81,7 +81,7 @@ pub(crate) fn common_name(name: &Name) -> Option<String> {
     name.iter().filter(|attribute| attribute.oid.to_string() == KEYWORDS[0].0).last().and_then(text)
 }
 
-/// Formats a name as RFC 2253 does: the last part comes first.
+/// Formats a distinguished name according to RFC 2253, with the last component first.
 pub(crate) fn distinguished_name(name: &Name) -> String {
     let parts: Vec<_> = name.iter_rdn().collect();
     let format = |part: &&x509_cert::name::RelativeDistinguishedName| {
@@ -105,7 +105,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> String {
     }
 }
 
-/// Returns the text of an attribute. `None` if it is no text.
+/// Returns the value of an attribute, or `None` if it is not a string.
 pub(crate) fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
     let bytes = attribute.value.value();
     match attribute.value.tag() {
@@ -121,8 +121,7 @@ pub(crate) fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
     }
 }
 
-/// Puts a backslash before characters with a meaning in names, and before spaces at both ends. NUL becomes
-/// `\00`.
+/// Escapes special characters, and leading and trailing spaces, with a backslash. NUL becomes `\00`.
 fn escape(text: &str) -> String {
     let first = text.len() - text.trim_start_matches(' ').len();
     let last = text.trim_end_matches(' ').len();

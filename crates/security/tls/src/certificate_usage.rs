@@ -1,4 +1,4 @@
-//! The purposes for which the owner of a certificate may use it.
+//! Checks the extensions that restrict what a certificate may be used for.
 
 use x509_cert::{
     Certificate,
@@ -41,8 +41,8 @@ pub(crate) fn check_client_usage(certificate: &[u8]) -> Result<(), &'static str>
     Ok(())
 }
 
-/// True if the certificate has no key usage, or one with `digitalSignature`. Keys of CAs often only sign
-/// certificates.
+/// True if the certificate has no key usage extension, or one that includes `digitalSignature`. CA keys are
+/// often restricted to signing certificates.
 pub(crate) fn may_sign_handshakes(certificate: &[u8]) -> bool {
     let usage =
         Certificate::from_der(certificate).and_then(|one| one.tbs_certificate().get_extension::<KeyUsage>());

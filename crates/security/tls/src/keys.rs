@@ -1,4 +1,4 @@
-//! This node's private keys with their certificates, and the choice among them for a connection.
+//! This node's private keys and certificates, and the selection of one of them for a connection.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ mod p521_key;
 /// The type of RSA keys that may only sign with PSS.
 const RSASSA_PSS: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.10");
 
-/// All keys of a key store, at least one. A store often has an RSA key for old clients, and an elliptic curve
-/// key.
+/// All keys of a key store, of which there is at least one. A store often has both an RSA key for old clients
+/// and an elliptic curve key.
 #[derive(Debug)]
 pub(crate) struct Keys(Vec<Arc<CertifiedKey>>);
 
@@ -47,24 +47,25 @@ impl Keys {
         }
         match unusable {
             Some(error) if keys.is_empty() => Err(error),
-            // Java also ignores keys of old algorithms.
+            // Java also ignores keys with obsolete algorithms.
             Some(SettingsError(why)) => {
-                warn!("Using only the other keys: {why}");
+                warn!("Ignoring an unusable key and using the other keys in the key store: {why}");
                 Ok(Some(Arc::new(Self(keys))))
             }
             None => Ok((!keys.is_empty()).then(|| Arc::new(Self(keys)))),
         }
     }
 
-    /// Returns the names in each certificate. `None` stands for malformed ones.
+    /// Returns the names in each certificate, or `None` for a malformed certificate.
     pub(crate) fn names(&self) -> Vec<Option<CertificateNames>> {
         self.0.iter().map(|key| CertificateNames::read(key.cert.first()?)).collect()
     }
 
-    /// Returns the first key that can sign with the other side's favourite scheme, or else with the next one.
+    /// Goes through the peer's signature schemes in its order of preference, and returns the first key that
+    /// supports one and satisfies `fits`.
     ///
-    /// Keys on P-521 are the last choice. They are slow, and in TLS 1.2 their scheme does not promise that
-    /// curve.
+    /// P-521 keys are the last resort, because they are slow and because, in TLS 1.2, offering their scheme
+    /// does not imply support for the curve.
     fn choose(
         &self,
         schemes: &[SignatureScheme],
@@ -80,7 +81,8 @@ impl Keys {
 
 impl ResolvesServerCert for Keys {
     fn resolve(&self, client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // If no key fits, rustls refuses the first one with the usual alert.
+        // If no key is suitable, return the first one, so that rustls fails the handshake with the usual
+        // alert.
         self.choose(client.signature_schemes(), |_| true).or_else(|| self.0.first().cloned())
     }
 }
@@ -97,10 +99,10 @@ impl ResolvesClientCert for Keys {
     }
 }
 
-/// Checks that a private key belongs to its certificate.
+/// Loads a private key, and checks that it matches its certificate.
 ///
-/// rustls' own function refuses certificates of X.509 version 1. Kafka uses them, and test certificates are
-/// often such ones.
+/// This replaces rustls' own function, which rejects X.509 version 1 certificates. Kafka accepts them, and
+/// they are common as test certificates.
 fn certified(identity: Identity, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, SettingsError> {
     let Identity { key, chain, source } = identity;
     if PrivateKeyInfoRef::try_from(key.secret_der()).is_ok_and(|key| key.algorithm.oid == RSASSA_PSS) {
@@ -121,8 +123,8 @@ fn certified(identity: Identity, provider: &CryptoProvider) -> Result<Arc<Certif
     Ok(Arc::new(CertifiedKey::new(chain, key)))
 }
 
-/// Adds the certificate's public key to an elliptic curve key. Java's keytool leaves it out, and ring needs
-/// it.
+/// Adds the certificate's public key to an elliptic curve private key, because Java's keytool omits it and
+/// ring requires it.
 fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let mut key = PrivateKeyInfoRef::try_from(key).ok()?;
     let public = BitString::from_bytes(&PublicKey::of(certificate)?.bits).ok()?.to_der().ok()?;
@@ -134,7 +136,8 @@ fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<PrivateKeyDer<'stat
     Some(PrivatePkcs8KeyDer::from(key.to_der().ok()?).into())
 }
 
-/// True if the certificate has this key or name. It contains them in the same encoding.
+/// True if the certificate contains this DER-encoded key or name. A byte search is enough, because the
+/// certificate uses the same encoding.
 fn contains(certificate: &CertificateDer<'_>, part: &[u8]) -> bool {
     certificate.windows(part.len()).any(|window| window == part)
 }

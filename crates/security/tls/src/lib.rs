@@ -1,15 +1,15 @@
-//! Key stores, certificates, trust and revocation lists. [`Settings`] turns their bytes into configurations
-//! of rustls.
+//! Key stores, trust stores, certificates and revocation lists. [`Settings`] builds rustls configurations
+//! from their contents.
 //!
 //! | Module | Task |
 //! |---|---|
-//! | `stores` | reads keys and certificates in the formats PEM, PKCS12, JKS and JCEKS |
+//! | `stores` | reads keys and certificates in the PEM, PKCS12, JKS and JCEKS formats |
 //! | `keys` | chooses one of this node's keys for a connection |
-//! | `trust` | decides which certificates of others are accepted (ADR 0028) |
-//! | `revocation` | reads revocation lists, and finds certificates in them |
-//! | `algorithms` | verifies the signatures that ring lacks |
+//! | `trust` | decides which peer certificates are accepted (ADR 0028) |
+//! | `revocation` | reads revocation lists, and checks certificates against them |
+//! | `algorithms` | verifies the signature algorithms that ring lacks |
 //!
-//! This crate is pure. It opens no file and no connection.
+//! This crate is pure: it opens no files or connections.
 
 mod algorithms;
 mod certificate;
@@ -26,10 +26,10 @@ pub use certificate::{CertificateNames, is_ca};
 pub use revocation::RevocationLists;
 pub use settings::Settings;
 
-/// Returns the bytes of the file with this path.
+/// A callback that reads the file at a path.
 pub type Files<'a> = &'a dyn Fn(&str) -> std::io::Result<Vec<u8>>;
 
-/// Description of unusable TLS settings, with the key or file, and the remedy.
+/// An error in the TLS settings. The message names the setting or file, and says how to fix it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SettingsError(pub String);

@@ -1,4 +1,4 @@
-//! Certificates of the X.509 versions 1 and 2.
+//! X.509 version 1 and version 2 certificates.
 
 use std::ops::RangeInclusive;
 
@@ -10,14 +10,14 @@ use x509_cert::{
 
 use crate::signed::Signed;
 
-/// A certificate of the X.509 version 1 or 2, which has no extensions. `openssl x509 -req` makes version 1 if
-/// no extensions are requested.
+/// An X.509 version 1 or 2 certificate, which has no extensions. `openssl x509 -req` creates version 1
+/// certificates if no extensions are requested.
 #[derive(Debug)]
 pub(crate) struct OldCertificate {
     /// Name of the CA that has signed the certificate, as a DER value without tag and length.
     pub(crate) issuer: Vec<u8>,
     pub(crate) signed: Signed,
-    /// Seconds since 1970 at which the certificate is valid.
+    /// The validity period, in seconds since the Unix epoch.
     pub(crate) valid: RangeInclusive<u64>,
 }
 
@@ -27,7 +27,8 @@ impl OldCertificate {
         let parsed = Certificate::from_der(certificate).ok()?;
         let signed = parsed.tbs_certificate();
         let is_old = signed.version() != Version::V3 && signed.extensions().is_none();
-        // The issuer is encoded again below. So refuse encodings that differ from the original.
+        // The issuer is re-encoded below, so reject a certificate that does not re-encode to its original
+        // bytes.
         if !is_old
             || parsed.signature_algorithm() != signed.signature()
             || parsed.to_der().ok()? != certificate

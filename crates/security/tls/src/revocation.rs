@@ -1,7 +1,8 @@
 //! Certificate revocation lists (RFC 5280, section 5).
 //!
-//! webpki's own check does not fit. It sees neither old versions nor trusted certificates, takes only the
-//! first list with a CA's name, and verifies the list's signature in each handshake.
+//! Ottla does not use webpki's own revocation check, because that covers neither version 1 and 2 certificates
+//! nor certificates in the trust store, uses only the first list with a CA's name, and verifies the list's
+//! signature again in every handshake.
 
 use std::{collections::HashSet, sync::OnceLock};
 
@@ -26,10 +27,10 @@ use crate::{
     trust::{Trust, refusal},
 };
 
-/// Maximum number of characters of a CA's name in an error. The rest is left out.
+/// A CA's name is truncated to this many characters in error messages.
 const SHOWN: usize = 200;
 
-const DAMAGED: &str = "is damaged, or it has no revocation list in the format PEM or DER";
+const DAMAGED: &str = "is corrupt, or it has no revocation list in PEM or DER format";
 
 /// The revocation lists of a listener. Without any list, revocation is not checked.
 #[derive(Debug, Default)]
@@ -43,24 +44,25 @@ struct List {
     /// The list expires at this time.
     next_update: Option<Time>,
     signed: Signed,
-    /// A key that has verified the signature. The keys of intermediate CAs are known only in a handshake.
+    /// Caches the key that has verified the list's signature. It is set lazily, because the keys of
+    /// intermediate CAs become known only during a handshake.
     signer: OnceLock<Vec<u8>>,
 }
 
 impl RevocationLists {
-    /// Reads all configured files. A list with the name of a trusted CA must have its signature.
+    /// Reads all configured files. A list whose issuer is a trusted CA must be signed by that CA.
     pub(crate) fn read(config: &TlsConfig, trust: &Trust, files: Files<'_>) -> Result<Self, SettingsError> {
         if config.demands_revocation_lists && config.revocation_lists.is_empty() {
             return Err(SettingsError(format!(
-                "-Dcom.sun.net.ssl.checkRevocation=true demands revocation lists, and Ottla reads them only from \
-                 files. Set {REVOCATION_LISTS}"
+                "-Dcom.sun.net.ssl.checkRevocation=true requires revocation lists, and Ottla reads them \
+                 only from files. Set {REVOCATION_LISTS}"
             )));
         }
         let mut all = Vec::new();
         for path in &config.revocation_lists {
             let unusable =
                 |why: &str| SettingsError(format!("{path} {why}. Correct the file, or {REVOCATION_LISTS}"));
-            let remark = if path.contains("://") { " (Ottla downloads no lists)" } else { "" };
+            let remark = if path.contains("://") { " (Ottla does not download lists)" } else { "" };
             let bytes = files(path).map_err(|why| unusable(&format!("cannot be read{remark}: {why}")))?;
             for list in split(bytes).ok_or_else(|| unusable(DAMAGED))? {
                 let list = List::read(&list).map_err(unusable)?;
@@ -68,7 +70,7 @@ impl RevocationLists {
                 if !keys.is_empty() && !keys.iter().any(|key| list.is_by(key, &trust.algorithms)) {
                     let ca = shown(&list.issuer);
                     return Err(unusable(&format!(
-                        "has a list of {ca} whose signature is wrong or not supported"
+                        "has a list issued by {ca} whose signature is wrong or not supported"
                     )));
                 }
                 all.push(list);
@@ -82,7 +84,8 @@ impl RevocationLists {
         self.0.is_empty()
     }
 
-    /// Returns the time at which the first list expires, in seconds since 1970. `None` if none expires.
+    /// Returns the earliest expiration time of any list, in seconds since the Unix epoch. `None` if none
+    /// expires.
     pub fn next_update(&self) -> Option<u64> {
         self.0.iter().filter_map(|list| list.next_update).map(seconds).min()
     }
@@ -123,8 +126,8 @@ impl RevocationLists {
                 check_serial(certificate, &lists)?;
                 check_current(certificate.issuer(), &lists, now)?;
             } else if certificate.issuer() != certificate.subject() {
-                // A trusted certificate needs no list, because its CA may be unknown. But a list can revoke
-                // it.
+                // A certificate in the trust store does not require a list, because its CA may be unknown,
+                // but a list can still revoke it.
                 check_serial(certificate, &lists)?;
             }
         }
@@ -141,7 +144,7 @@ impl List {
         let of_entries = entries.iter().filter_map(|entry| entry.crl_entry_extensions.as_ref());
         let partial = [ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT];
         let mut extensions = list.crl_extensions.iter().chain(of_entries).flatten();
-        // Such a list may lack revoked certificates of its CA.
+        // Such a list may not contain all certificates that its CA has revoked.
         if extensions.any(|one| one.critical || partial.contains(&one.extn_id)) {
             return Err(
                 "has a delta list, an issuingDistributionPoint or a critical extension, which are not supported",
@@ -172,12 +175,13 @@ impl List {
 
 /// Returns the lists of a file, each in DER encoding. `None` if it has none, or a malformed one.
 fn split(file: Vec<u8>) -> Option<Vec<Vec<u8>>> {
-    // The lengths in DER are no valid UTF-8.
+    // The length fields of DER are not valid UTF-8, which distinguishes it from PEM.
     let Ok(text) = str::from_utf8(&file) else { return Some(vec![file]) };
     sections(text, "X509 CRL").collect::<Option<Vec<_>>>().filter(|lists| !lists.is_empty())
 }
 
-/// Decodes the signed part of a list. Version 1 has no field for its version, but the library demands one.
+/// Decodes the signed part of a list. Version 1 omits the version field, which the library requires, so it is
+/// inserted first.
 fn decode(signed: &[u8]) -> Option<TbsCertList> {
     let mut fields = Vec::<AnyRef<'_>>::from_der(signed).ok()?;
     if fields.first()?.tag() != Tag::Integer {
@@ -191,7 +195,7 @@ fn check_serial(certificate: &TbsCertificate, lists: &[&List]) -> Result<(), Err
     if lists.iter().any(|list| list.serials.contains(serial.as_bytes())) {
         let owner = shown(certificate.subject());
         let ca = shown(certificate.issuer());
-        // OpenSSL's index has serial numbers without colons.
+        // Print the serial number without colons, as in OpenSSL's index file.
         let serial = serial.to_string().replace(':', "");
         return Err(refusal(&format!(
             "the certificate of {owner} (serial {serial}) is revoked by the CA {ca}"

@@ -1,4 +1,4 @@
-//! Makes the configurations of rustls from the `ssl.*` keys and their files.
+//! Builds rustls configurations from the `ssl.*` settings and the files that they refer to.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use crate::{
 
 /// The keys, trusted certificates and cipher suites of a listener or a client.
 ///
-/// Revocation lists are apart, so that an unusable key store cannot hold back a new list, nor the reverse.
+/// Revocation lists are loaded separately, so that an unusable key store cannot block a new list, or vice
+/// versa.
 #[derive(Debug)]
 pub struct Settings {
     config: TlsConfig,
@@ -31,10 +32,10 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the key store and the trust store. Warnings in the log have the name `listener`.
+    /// Reads the key store and the trust store. `listener` identifies the listener in logged warnings.
     ///
     /// # Errors
-    /// The setting or file that cannot be used.
+    /// If a setting or a file cannot be used.
     pub fn read(listener: &str, config: TlsConfig, files: Files<'_>) -> Result<Self, SettingsError> {
         let identities = stores::identities(&config, files)?;
         let versions = versions(listener, &config)?;
@@ -47,17 +48,17 @@ impl Settings {
     /// Reads the revocation lists that `config` names.
     ///
     /// # Errors
-    /// A file cannot be used, or `config` demands lists and names none.
+    /// If a file cannot be used, or if `config` requires revocation lists but names none.
     pub fn read_lists(&self, config: &TlsConfig, files: Files<'_>) -> Result<RevocationLists, SettingsError> {
         RevocationLists::read(config, &self.trust, files)
     }
 
-    /// Returns the keys from which these settings were read.
+    /// Returns the configuration from which these settings were built.
     pub fn config(&self) -> &TlsConfig {
         &self.config
     }
 
-    /// Returns the names in this node's certificates. `None` stands for a malformed one.
+    /// Returns the names in each of this node's certificates, or `None` for a malformed certificate.
     pub fn names(&self) -> Vec<Option<CertificateNames>> {
         self.keys.as_ref().map_or_else(Vec::new, |keys| keys.names())
     }
@@ -67,10 +68,10 @@ impl Settings {
         self.trust.ca_names()
     }
 
-    /// Returns the checks for certificates of clients.
+    /// Returns the verifier for client certificates.
     ///
     /// # Errors
-    /// `ssl.client.auth` asks for certificates, and none is trusted.
+    /// If `ssl.client.auth` requests certificates, but no certificate is trusted.
     pub fn client_verifier(
         &self,
         lists: &Arc<RevocationLists>,
@@ -82,17 +83,17 @@ impl Settings {
         Ok(Arc::new(Clients::new(self.trust.clone(), lists.clone(), required)?))
     }
 
-    /// Returns the checks for certificates of other nodes.
+    /// Returns the verifier for the certificates of other nodes.
     pub fn node_verifier(&self, lists: &Arc<RevocationLists>) -> Arc<dyn ServerCertVerifier> {
         Arc::new(Servers::nodes(self.trust.clone(), lists.clone(), self.config.checks_host_names))
     }
 
-    /// Returns the checks for certificates of identity providers.
+    /// Returns the verifier for the certificates of identity providers.
     pub(crate) fn provider_verifier(&self) -> Arc<dyn ServerCertVerifier> {
         Arc::new(Servers::identity_providers(self.trust.clone(), self.config.checks_host_names))
     }
 
-    /// Returns the configuration for connections of clients.
+    /// Returns the server configuration, for incoming connections.
     ///
     /// # Errors
     /// The listener has no key, or trusts no certificate.
@@ -105,7 +106,8 @@ impl Settings {
         let builder = builder.with_protocol_versions(&self.versions).map_err(unusable)?;
         let mut server =
             builder.with_client_cert_verifier(self.client_verifier(lists)?).with_cert_resolver(keys);
-        // A resumed session has no check of certificates, so it would outlast an expired list.
+        // Resuming a session skips certificate verification, so it would keep working after a list has
+        // expired.
         if !lists.is_empty() && self.config.client_auth != ClientAuth::None {
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
@@ -116,7 +118,7 @@ impl Settings {
     /// Returns the configuration for connections to other nodes.
     ///
     /// # Errors
-    /// The cipher suites do not fit the versions of TLS.
+    /// If none of the cipher suites works with the enabled TLS versions.
     pub fn client(&self, lists: &Arc<RevocationLists>) -> Result<ClientConfig, SettingsError> {
         let mut client = self.client_with(self.node_verifier(lists))?;
         if !lists.is_empty() {
@@ -125,22 +127,25 @@ impl Settings {
         Ok(client)
     }
 
-    /// Returns the configuration for a trial of these settings. It checks neither host names nor revocation.
+    /// Returns a client configuration for testing these settings with an in-memory handshake. It checks
+    /// neither host names nor revocation.
     ///
     /// # Errors
-    /// The cipher suites do not fit the versions of TLS.
+    /// If none of the cipher suites works with the enabled TLS versions.
     pub fn trial_client(&self) -> Result<ClientConfig, SettingsError> {
         self.client_with(Arc::new(Servers::nodes(self.trust.clone(), Arc::default(), false)))
     }
 
-    /// Returns the configuration for connections to an identity provider. rustls' own rules check its chain.
+    /// Returns the configuration for connections to an identity provider, whose chain is verified by rustls'
+    /// standard rules.
     ///
     /// # Errors
-    /// The settings demand revocation lists, or the cipher suites do not fit the versions of TLS.
+    /// If the settings require revocation lists, or if none of the cipher suites works with the enabled TLS
+    /// versions.
     pub fn provider_client(&self) -> Result<ClientConfig, SettingsError> {
         if self.config.demands_revocation_lists {
             let problem =
-                "Ottla cannot obey -Dcom.sun.net.ssl.checkRevocation for identity providers. Remove it";
+                "Ottla does not support -Dcom.sun.net.ssl.checkRevocation for identity providers. Remove it";
             return Err(SettingsError(problem.into()));
         }
         self.client_with(self.provider_verifier())
@@ -161,8 +166,9 @@ fn unusable(error: rustls::Error) -> SettingsError {
     SettingsError(format!("the TLS settings cannot be used: {error}"))
 }
 
-/// Returns the cryptography with the configured cipher suites of these versions. rustls chooses a key by the
-/// suites that it shares with the client, also by those of other versions.
+/// Returns a crypto provider that is restricted to the configured cipher suites of these TLS versions. The
+/// suites of other versions must be removed, because rustls would take them into account when it chooses a
+/// key.
 #[expect(deprecated, reason = "ring is faster than the library that rustls recommends (docs/adr/0001)")]
 pub(crate) fn provider(
     listener: &str,
@@ -188,13 +194,13 @@ pub(crate) fn provider(
     let wanted = |wanted: &String| all.iter().find(|suite| name(suite) == *wanted).copied();
     provider.cipher_suites = config.cipher_suites.iter().filter_map(wanted).collect();
     if provider.cipher_suites.is_empty() {
-        let problem = "ssl.cipher.suites has no supported cipher suite. Supported are";
+        let problem = "ssl.cipher.suites has no supported cipher suite. The supported suites are";
         return Err(SettingsError(format!("{problem} {}", known.join(", "))));
     }
     Ok(provider)
 }
 
-/// Returns the configured versions of TLS.
+/// Returns the configured TLS versions.
 fn versions(
     listener: &str,
     config: &TlsConfig,

@@ -1,4 +1,5 @@
-//! Public keys and signatures, for the checks that webpki cannot make: old certificates and revocation lists.
+//! Signature verification for the cases that webpki cannot handle: version 1 and 2 certificates, and
+//! revocation lists.
 
 use rustls::{crypto::WebPkiSupportedAlgorithms, pki_types::SignatureVerificationAlgorithm};
 use x509_cert::{
@@ -43,7 +44,7 @@ impl PublicKey {
     }
 }
 
-/// The three parts of a certificate or a revocation list.
+/// A certificate or revocation list, split into the signed data, the signature algorithm and the signature.
 #[derive(Debug)]
 pub(crate) struct Signed {
     /// The signed part, in DER encoding.

@@ -17,7 +17,7 @@ mod encrypted;
 mod jks;
 mod key_password;
 
-/// Certificates that Debian and others trust by default. Java has its own list for this purpose.
+/// The default trust store of Debian and other distributions. Java ships its own list instead.
 const SYSTEM_CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 type Result<T> = std::result::Result<T, SettingsError>;
@@ -27,11 +27,11 @@ pub(crate) struct Identity {
     pub(crate) key: PrivateKeyDer<'static>,
     /// This node's certificate, followed by those that signed it.
     pub(crate) chain: Vec<CertificateDer<'static>>,
-    /// The key or file with the certificate, for errors.
+    /// The setting or file that the certificate came from, for error messages.
     pub(crate) source: String,
 }
 
-/// Formats of files. Java's tools write PKCS12 also under the name JKS.
+/// The contents of a store file, by detected format. Java's tools may write PKCS12 even for the type JKS.
 enum Contents {
     Pem(String),
     Pkcs12(Vec<u8>),
@@ -110,7 +110,7 @@ pub(crate) fn identities(config: &TlsConfig, files: Files<'_>) -> Result<Vec<Ide
     Ok(identities)
 }
 
-/// Reads the trusted certificates. Without a trust store, these are the system's.
+/// Reads the trusted certificates, falling back to the system's if no trust store is configured.
 pub(crate) fn trusted(config: &TlsConfig, files: Files<'_>) -> Result<Vec<CertificateDer<'static>>> {
     let store = &config.trust_store;
     if let Some(text) = &store.certificates {
@@ -172,7 +172,7 @@ fn error<T>(problem: &str) -> Result<T> {
 }
 
 fn malformed(source: &str) -> SettingsError {
-    SettingsError(format!("{source} is damaged, or it is no key store"))
+    SettingsError(format!("{source} is corrupt, or it is not a key store"))
 }
 
 fn wrong_password(source: &str, key: &str) -> SettingsError {
@@ -189,7 +189,7 @@ fn require_pem(store: &KeyStoreConfig, what: &str, key: &str) -> Result<()> {
     ))
 }
 
-/// Reads a file and finds its format. `name` is `keystore` or `truststore`.
+/// Reads a file and detects its format. `name` is `keystore` or `truststore`.
 fn read(path: &str, store: &KeyStoreConfig, name: &str, files: Files<'_>) -> Result<Contents> {
     let bytes = files(path).map_err(|why| {
         SettingsError(format!(
@@ -239,8 +239,8 @@ fn pkcs12<T>(
     match open(bytes) {
         Ok(store) => Ok(store),
         Err(MacError(_)) => Err(wrong_password(source, &format!("ssl.{name}.password"))),
-        // Decryption has failed. The library decrypts only after it has verified the checksum, if the file
-        // has one.
+        // Decryption has failed, so the keys may have their own password. The library decrypts only after it
+        // has verified the file's MAC, if there is one.
         Err(Pkcs5Error(_) | UnpadError | InvalidPrivateKey) => {
             let copy = config.key_password.as_deref().and_then(|own| key_password::decrypt_keys(bytes, own));
             let store = copy.and_then(|copy| open(&copy).ok());
@@ -289,8 +289,8 @@ pub(crate) fn pem_certificates(text: &str, source: &str) -> Result<Vec<Certifica
     Ok(certificates.into_iter().map(CertificateDer::from).collect())
 }
 
-/// Returns the decoded sections with a label. `None` stands for a malformed one. As in Kafka, spaces may
-/// replace the line breaks, because settings often have one line.
+/// Returns the decoded PEM sections with this label, or `None` for a malformed section. As in Kafka, spaces
+/// may replace the line breaks, because config values are often written on a single line.
 pub(crate) fn sections<'a>(text: &'a str, label: &str) -> impl Iterator<Item = Option<Vec<u8>>> + use<'a> {
     let begin = format!("-----BEGIN {label}-----");
     let end = format!("-----END {label}-----");

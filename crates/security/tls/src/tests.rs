@@ -59,7 +59,7 @@ pub(crate) fn in_year(year: u64) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600))
 }
 
-/// Returns the results for a chain: as that of a client, and as that of the node at `host`.
+/// Verifies a chain twice: as a client's chain, and as that of the node at `host`.
 pub(crate) fn verify_at(
     settings: &Settings,
     lists: &Arc<RevocationLists>,
@@ -83,7 +83,8 @@ pub(crate) fn assert_refused(result: &Result<(), String>, cause: &str) {
 /// A chain of `cases/chains.pem`.
 pub(crate) struct Prepared {
     pub(crate) name: String,
-    /// `accepted` or a part of the cause, as the chain of a client and as that of the node `localhost`.
+    /// The expected result as a client's chain and as that of the node `localhost`: `accepted`, or a
+    /// substring of the error.
     pub(crate) results: [String; 2],
     pub(crate) chain: Vec<CertificateDer<'static>>,
 }

@@ -1,10 +1,10 @@
 //! Decides which certificates of clients and of other nodes are accepted.
 //!
-//! rustls checks certificates more strictly than Java. Clusters that work with Kafka must also work here.
-//! ADR 0028 lists each leniency.
+//! rustls verifies certificates more strictly than Java, but certificates that work with Kafka must also work
+//! with Ottla. ADR 0028 lists each check that is relaxed for this reason.
 //!
-//! A certificate takes one of three ways: it is in the trust store, it has an old version (`version1`), or
-//! webpki finds its path (`chain`). All three end in [`Trust::check_path`].
+//! A certificate is verified in one of three ways: it is itself in the trust store, it is a version 1 or 2
+//! certificate (`version1`), or webpki builds its path (`chain`). All three end in [`Trust::check_path`].
 
 use std::sync::OnceLock;
 
@@ -45,24 +45,24 @@ const MAX_CHAIN: usize = 10;
 pub(crate) struct Trust {
     /// All trusted certificates.
     certificates: Vec<CertificateDer<'static>>,
-    /// The trusted certificates that may sign others. webpki does not check whether they may.
+    /// The trusted certificates that are CAs. webpki does not check this for trust anchors.
     cas: Vec<CertificateDer<'static>>,
-    /// The same CAs in the same order, for webpki. It does not see their constraints on URIs and email
-    /// addresses.
+    /// The same CAs in the same order, as trust anchors for webpki, with their name constraints on URIs and
+    /// email addresses hidden from it.
     anchors: Vec<TrustAnchor<'static>>,
-    /// Names of all trusted certificates. Only the explanation of a refusal needs them.
+    /// The subjects of all trusted certificates, which are needed only to explain a rejection.
     subjects: OnceLock<Subjects>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The side of the connection that shows a certificate.
+/// The side of the connection that presents a certificate.
 #[derive(Clone, Copy)]
 enum Owner {
     Client,
     Server,
 }
 
-/// The certificates that a peer shows, and the time at which it does.
+/// The certificates that a peer presents, and the time of the handshake.
 struct Chain<'a> {
     owner: Owner,
     own: &'a CertificateDer<'a>,
@@ -101,8 +101,8 @@ impl Trust {
         self.certificates.iter().any(|known| **known == *certificate)
     }
 
-    /// Checks that a certificate is trusted itself, or leads to a trusted CA. Returns the constraints of its
-    /// CAs.
+    /// Checks that a certificate is either trusted directly or chains to a trusted CA. Returns the name
+    /// constraints of its CAs.
     fn verify(&self, chain: &Chain<'_>, lists: &RevocationLists) -> Result<Constraints, Error> {
         let own: &[u8] = chain.own;
         check_length(chain.others)?;
@@ -115,8 +115,8 @@ impl Trust {
         }
     }
 
-    /// Checks names and revocation on a path whose signatures are verified. The path begins with the peer's
-    /// certificate, and ends with a trusted one.
+    /// Checks name constraints and revocation on a path whose signatures are already verified. The path
+    /// begins with the peer's certificate and ends with a trusted one.
     fn check_path(
         &self,
         path: &[&[u8]],
@@ -129,7 +129,7 @@ impl Trust {
     }
 }
 
-/// Refuses a chain with too many certificates. The search for a path reads each of them many times.
+/// Rejects a chain with too many certificates, because path building reads each of them many times.
 fn check_length(others: &[CertificateDer<'_>]) -> Result<(), Error> {
     if others.len() < MAX_CHAIN {
         return Ok(());

@@ -1,9 +1,9 @@
-//! Logs the replicas that a metadata change gives to this broker, or takes from it.
+//! Describes for the log which replicas a metadata change assigns to this broker or removes from it.
 
 use ottla_metadata::{Topic, TopicsDelta};
 use ottla_types::{FirstFew, NodeId};
 
-/// Returns one line about all replicas that `node` got or lost. `None` if there are none.
+/// Returns one line that lists the replicas that `node` gained or lost. `None` if there are none.
 pub(super) fn describe(node: NodeId, delta: &TopicsDelta) -> Option<String> {
     let mut got = FirstFew::default();
     let mut lost = FirstFew::default();

@@ -13,13 +13,14 @@ use ottla_config::{
     inspect, load, properties,
 };
 
-/// Maximum size of a config provider's file in bytes. Placeholders that name a larger file get no value.
+/// Maximum size in bytes of a file that a config provider reads. Placeholders that refer to a larger file are
+/// not resolved.
 const MAX_PROVIDED_FILE: u64 = 1 << 20;
 
 /// Reads the file, if there is one, and loads the configuration.
 ///
 /// # Errors
-/// One line per error, with its place and a remedy.
+/// One line per error, with its location and a remedy.
 pub fn load_config(
     file: Option<&Path>,
     environment: &[(String, String)],
@@ -28,7 +29,8 @@ pub fn load_config(
     with_inputs(file, environment, overrides, load)
 }
 
-/// Like [`load_config`], but returns the errors beside the configuration, if its sources can be read.
+/// Like [`load_config`], but returns validation errors together with the configuration. Fails only if a
+/// source cannot be read.
 pub(crate) fn inspect_config(
     file: Option<&Path>,
     environment: &[(String, String)],
@@ -49,7 +51,7 @@ fn with_inputs<T>(
             let text = fs::read_to_string(path);
             Some((
                 path,
-                text.map_err(|fault| format!("cannot read the login file {path} of KAFKA_OPTS: {fault}"))?,
+                text.map_err(|fault| format!("cannot read the JAAS file {path} from KAFKA_OPTS: {fault}"))?,
             ))
         }
         None => None,
@@ -76,12 +78,13 @@ fn read(path: &Path) -> Result<String, String> {
     Ok(String::from_utf8(bytes).unwrap_or_else(|invalid| properties::decode(invalid.as_bytes())))
 }
 
-/// Reads a small regular file. A dynamic value may name any path, also a device or a pipe without an end.
+/// Reads a small regular file. A dynamic config may name any path, including a device or a pipe that never
+/// ends.
 fn read_small(path: &Path) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    // Some regular files in /proc wait for data.
+    // Reads of some regular files in /proc block until data arrives.
     let file = fs::File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     let mut bytes = Vec::new();
     if file.take(MAX_PROVIDED_FILE + 1).read_to_end(&mut bytes)? as u64 > MAX_PROVIDED_FILE {
@@ -111,20 +114,20 @@ pub fn check_config(loaded: &Loaded) -> String {
     text + "The configuration is valid."
 }
 
-/// Checks the options and variables of the store, if there is one. Makes no request.
+/// Checks the options and environment variables of the object store, if one is configured. Sends no request.
 ///
 /// # Errors
-/// The first wrong setting with its remedy, and without a secret.
+/// The first invalid setting, with a remedy. The text contains no secrets.
 pub fn check_store(loaded: &Loaded) -> Result<(), String> {
     let Some(store) = &loaded.broker.remote.store else { return Ok(()) };
     Bucket::open(store).map(drop).map_err(|fault| fault.to_string())
 }
 
-/// Writes, reads, lists and deletes one object in the store, for `--try-bucket`. Returns the lines to print.
-/// `random` makes the object's name unique.
+/// Writes, reads, lists and deletes one object in the object store, for `--try-bucket`, and returns the lines
+/// to print. `random` makes the object's name unique.
 ///
 /// # Errors
-/// If no store is configured, or a request fails. The text has the remedy, and no secret.
+/// No object store is configured, or a request fails. The text includes a remedy and contains no secrets.
 pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
     let store = loaded.broker.remote.store.as_ref();
     let store = store.ok_or("There is no bucket to try. Set ottla.remote.storage.url")?;
@@ -133,7 +136,7 @@ pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
             .map_err(|fault| format!("cannot start threads to try the bucket: {fault}"))?;
     let unique = format!("ottla-probe-{random:016x}");
     let tried = runtime.block_on(async { Bucket::open(store)?.probe(&unique).await });
-    // A directory that hangs must not delay the exit.
+    // If the store is a directory whose file system hangs, that must not delay the exit.
     runtime.shutdown_background();
     let Abilities { objects, parts, has_conditional_writes } =
         tried.map_err(|fault| format!("The store {store} does not work: {fault}"))?;

@@ -25,24 +25,24 @@ pub struct RemoteArgs {
 /// A command of `ottla remote`.
 #[derive(Debug, PartialEq, Eq, Subcommand)]
 pub enum RemoteCommand {
-    /// Lists the topics that have objects in the bucket, also deleted ones
+    /// Lists the topics that have objects in the bucket, including deleted topics
     List,
     /// Makes this cluster the owner of the bucket, and lets it delete objects again
     Claim,
-    /// Brings back a deleted or lost tiered topic, with its records from the bucket
+    /// Re-creates a deleted or lost tiered topic with its records from the bucket
     Undelete(TopicChoice),
-    /// Lets the brokers delete the objects of a deleted or lost topic at once
+    /// Tells the brokers to delete the objects of a deleted or lost topic now
     Purge {
         /// The topic.
         #[command(flatten)]
         topic: TopicChoice,
-        /// Confirms that the records are lost for good
+        /// Confirms that the records will be permanently deleted
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// A topic that the bucket has, and the cluster lacks.
+/// Selects a topic that exists in the bucket but not in the cluster.
 #[derive(Debug, PartialEq, Eq, Args)]
 #[group(required = true, multiple = true)]
 pub struct TopicChoice {

@@ -1,4 +1,4 @@
-//! Checks the settings for security before the node starts.
+//! Checks the security settings before the node starts.
 
 use std::sync::Arc;
 
@@ -13,8 +13,9 @@ use crate::{log_dirs::absolute, security::Security};
 /// Checks whether keys, certificates and the Kerberos library can be used. Call this before the process
 /// starts threads.
 ///
-/// `is_start` is true if the node starts now. Then this checks the certificates only for a node without data.
-/// Other nodes may have dynamic values that replace unusable ones, and the start checks them later.
+/// `is_start` is true if the node is about to start. In that case the certificates are checked only if the
+/// node has no data yet, because otherwise dynamic configs may replace unusable ones. Startup checks those
+/// later.
 ///
 /// # Errors
 /// The first setting or file that cannot be used, with the remedy.

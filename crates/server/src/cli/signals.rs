@@ -11,12 +11,12 @@ use tokio::{
 };
 use tracing::info;
 
-/// Time in which further signals are ignored. One Ctrl-C may arrive twice: from the terminal, and from a
-/// script that forwards it.
+/// Time after the first signal during which further signals are ignored, because one Ctrl-C may arrive twice:
+/// from the terminal, and from a script that forwards it.
 const SAME_REQUEST: Duration = Duration::from_millis(500);
 
-/// Returns a future that completes at the first signal. A second SIGTERM or SIGINT ends the process at once,
-/// because the orderly stop may hang.
+/// Returns a future that completes at the first signal. A second SIGTERM or SIGINT ends the process
+/// immediately, in case the clean shutdown hangs.
 ///
 /// # Errors
 /// The operating system does not allow signal handlers.
@@ -27,21 +27,22 @@ pub fn stop() -> io::Result<impl Future<Output = ()>> {
         let name = signals.next().await;
         info!(target: "org.apache.kafka.common.utils.LoggingSignalHandler", "Terminating process due to signal {name}");
         let first = Instant::now();
-        // The receiver is gone if the start has failed meanwhile.
+        // The receiver is gone if startup has failed in the meantime.
         let _ = sender.send(());
         loop {
             let name = signals.next().await;
-            // SIGHUP only shows that the terminal was closed.
+            // SIGHUP only means that the terminal was closed, so it does not count as a second signal.
             if name != HANGUP && first.elapsed() >= SAME_REQUEST {
                 halt(&format!(
-                    "Ending at once due to another signal {name}. The stop is not finished, so the next start recovers the logs"
+                    "Ending at once due to another signal {name}. The shutdown is incomplete, so the \
+                     next startup recovers the logs"
                 ));
             }
         }
     }).detach();
     Ok(async {
-        // An error means that the task has ended. Without this task no signal is noticed, so the process has
-        // to stop.
+        // An error means that the task has ended. No signal would be noticed without it, so the process has
+        // to shut down in that case too.
         let _ = receiver.await;
     })
 }

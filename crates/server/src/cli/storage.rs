@@ -14,18 +14,19 @@ pub enum Storage {
     Kafka(StorageCommand),
     /// Verifies all records in a log directory of a stopped broker
     ///
-    /// Exits with 1 if damage is left. A running broker repairs damage by itself from a healthy replica.
+    /// Exits with 1 if corruption remains. A running broker repairs corruption automatically from a healthy
+    /// replica.
     Check(CheckArgs),
-    /// Gives up missing and damaged records in a log directory of a stopped broker
+    /// Discards missing and corrupt records in a log directory of a stopped broker
     ///
-    /// Shows what each log loses, and asks before it changes anything. Use it only if no other replica and no
-    /// backup has the records. Exits with 1 if a log still needs a salvage.
+    /// Shows what each log would lose, and asks for confirmation before it changes anything. Use it only if
+    /// no other replica and no backup has the records. Exits with 1 if a log still needs to be salvaged.
     Salvage(SalvageArgs),
-    /// Makes the first node of a new cluster from the bucket of tiered storage
+    /// Creates the first node of a new cluster from the tiered storage bucket
     ///
-    /// Takes the place of format. Needs empty log directories. The new cluster becomes the bucket's owner.
+    /// Run it instead of format, on empty log directories. The new cluster becomes the bucket's owner.
     ///
-    /// All brokers of the old cluster must be stopped for good, except with --drill or --dry-run.
+    /// All brokers of the old cluster must be permanently stopped, except with --drill or --dry-run.
     Restore(RestoreArgs),
 }
 
@@ -58,7 +59,7 @@ pub struct SalvageArgs {
     /// The log directory
     #[arg(value_name = "LOG_DIR")]
     pub dir: PathBuf,
-    /// The partitions, such as orders-0. Without any, all closed or damaged logs of the directory
+    /// The partitions, such as orders-0. The default is all closed or corrupt logs in the directory
     #[arg(value_name = "PARTITION")]
     pub partitions: Vec<String>,
     /// Answers all questions with yes
@@ -72,35 +73,37 @@ pub struct RestoreArgs {
     /// The configuration file of this node. Without it, the settings come from the environment
     #[arg(short, long)]
     pub config: Option<PathBuf>,
-    /// The id of the backup, if the bucket has those of several clusters
+    /// The id of the backup, if the bucket has backups of several clusters
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     pub from: Option<TopicId>,
     /// The node ids of all new brokers. Topics then keep their replication factor
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = node_id)]
     pub brokers: Vec<NodeId>,
-    /// Where consumers continue: at the log starts, before their lost output (the default), or at their last
-    /// commits
+    /// Where consumers resume: at the log start offsets (earliest), at the newest offsets whose output was
+    /// fully restored (covered, the default), or at their last commits (newest)
     #[arg(long, value_name = "earliest|covered|newest")]
     pub offsets: Option<OffsetChoice>,
-    /// Where groups begin that the backup lacks: at the log starts, or by their reset policy
+    /// Where groups that are not in the backup start: at the log start offsets, or by their reset policy
     #[arg(long, value_name = "earliest|reset", default_value = "earliest")]
     pub unknown_groups: UnknownGroups,
     /// Prints the summary, and writes nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Makes a cluster that can never write to the bucket. The old cluster may keep running
+    /// Creates a cluster for a restore test, which can never write to the bucket. The old cluster may keep
+    /// running
     #[arg(long)]
     pub drill: bool,
-    /// Restores the rest if objects are damaged or missing
+    /// Restores what it can, even if some objects are corrupt or missing
     #[arg(long)]
     pub accept_damage: bool,
-    /// Restores although this node's settings guard the data less than those of the lost cluster
+    /// Restores even if this node's settings protect the data less than those of the lost cluster
     #[arg(long)]
     pub accept_settings: bool,
-    /// Confirms that no broker of Kafka uses the bucket any more. Kafka writes no heartbeats
+    /// Confirms that no Kafka broker still uses the bucket. This cannot be detected, because Kafka writes no
+    /// heartbeats to it
     #[arg(long)]
     pub kafka_is_stopped: bool,
-    /// Lets a drill read deleted topics and records, as long as the bucket has them
+    /// Lets a restore test read deleted topics and records that are still in the bucket
     #[arg(long, requires = "drill")]
     pub with_deleted: bool,
 }
@@ -121,31 +124,31 @@ pub struct FormatArgs {
     /// Skips directories that are formatted already
     #[arg(short = 'g', long)]
     pub ignore_formatted: bool,
-    /// The release whose features the cluster begins with
+    /// The Kafka release that determines the initial feature levels
     #[arg(short, long, value_name = "VERSION")]
     pub release_version: Option<String>,
     /// The level of one feature; may be repeated
     #[arg(short, long = "feature", value_name = "NAME=LEVEL")]
     pub features: Vec<String>,
-    /// A user that the cluster begins with; may be repeated
+    /// The SCRAM credential of an initial user; may be repeated
     #[arg(short = 'S', long = "add-scram", value_name = "CREDENTIAL")]
     pub scram: Vec<String>,
-    /// Makes this controller the only voter at first
+    /// Makes this controller the only initial voter
     #[arg(short, long, group = "quorum")]
     pub standalone: bool,
-    /// Finds the quorum by controller.quorum.bootstrap.servers
+    /// Joins an existing quorum through controller.quorum.bootstrap.servers
     #[arg(short = 'N', long, group = "quorum")]
     pub no_initial_controllers: bool,
-    /// The first voters, as ID@HOST:PORT:DIRECTORY,ID@HOST:PORT:DIRECTORY
+    /// The initial voters, as ID@HOST:PORT:DIRECTORY,ID@HOST:PORT:DIRECTORY
     #[arg(short = 'I', long, group = "quorum", value_name = "LIST")]
     pub initial_controllers: Option<String>,
-    /// Joins a restored cluster although this node's settings guard the data less
+    /// Joins a restored cluster even if this node's settings protect the data less
     #[arg(long)]
     pub accept_settings: bool,
 }
 
 impl FormatArgs {
-    /// Returns the first controllers of the cluster.
+    /// Returns how the initial controllers are chosen.
     pub fn quorum(&self) -> Quorum {
         match &self.initial_controllers {
             Some(list) => Quorum::InitialControllers(list.clone()),
@@ -156,7 +159,7 @@ impl FormatArgs {
     }
 }
 
-/// First controllers of a dynamic quorum (KIP-853).
+/// The initial controllers of a dynamic quorum (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Quorum {
     /// No option was given.

@@ -62,7 +62,7 @@ fn names_wrong_arguments() {
     let cases = [
         ("ottla --overide a=b", "a similar argument exists: '--override'"),
         ("ottla --other", "unexpected argument '--other'"),
-        ("ottla clsuter status", "'clsuter' is no command and no file. Did you mean 'cluster'?"),
+        ("ottla clsuter status", "'clsuter' is not a command or a file. Did you mean 'cluster'?"),
         ("ottla --override", "a value is required for '--override <KEY=VALUE>'"),
         ("ottla --override a", "'a' for '--override <KEY=VALUE>': expected KEY=VALUE"),
         ("ottla a b", "unexpected argument 'b'"),
@@ -70,7 +70,7 @@ fn names_wrong_arguments() {
         ("ottla tools x", "unexpected argument 'x'"),
         (
             "ottla kafka-jmx --help",
-            "kafka-jmx is not included. `ottla tools` lists the tools that are. Kafka's own work, too",
+            "kafka-jmx is not included. Use Kafka's own tool, or see `ottla tools` for those included",
         ),
         ("ottla storage", "Usage: ottla storage <COMMAND>"),
         ("ottla storage foo", "unrecognized subcommand 'foo'"),

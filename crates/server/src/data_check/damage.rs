@@ -1,4 +1,4 @@
-//! Finds damaged files, and files whose reading would never end.
+//! Finds corrupt files, and special files such as FIFOs, whose reading would never end.
 
 use std::{
     fs::{self, File},
@@ -14,17 +14,18 @@ use ottla_storage::{
     survey::{self, SegmentFile},
 };
 
-/// The bytes after the intact batches of a segment.
+/// What follows the valid batches of a segment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rest {
     Nothing,
-    /// An unfinished write at the end of the log. That is normal while a node runs, and after a crash.
+    /// An incomplete write at the end of the log, which is normal while a node runs and after a crash.
     Torn,
-    /// Other bytes, from this position on.
+    /// Corrupt data, starting at this byte position.
     Damaged(u64),
 }
 
-/// Returns a line for each FIFO, socket or device in place of a file. Later checks report unreadable places.
+/// Returns a line for each FIFO, socket or device where a regular file is expected. Unreadable paths are left
+/// to later checks.
 pub(super) fn special_files(config: &BrokerConfig) -> Vec<String> {
     let mut paths = Vec::new();
     for dir in config.dirs.log_dirs.iter().chain([&config.dirs.metadata_log_dir]).map(Path::new) {
@@ -41,7 +42,8 @@ pub(super) fn special_files(config: &BrokerConfig) -> Vec<String> {
     paths.iter().map(|path| format!("{} is not a regular file. {remedy}", path.display())).collect()
 }
 
-/// Checks `partition.metadata` in the directory of a log. The start replaces a missing or blank file.
+/// Checks `partition.metadata` in the directory of a log. A missing or blank file is accepted, because
+/// startup replaces it.
 pub(super) fn check_topic_id(log: &Path) -> Result<(), String> {
     let path = log.join("partition.metadata");
     let bytes = match fs::read(&path) {
@@ -86,8 +88,8 @@ pub(super) fn read(listed: &SegmentFile, is_last: bool, visit: &mut dyn FnMut(Ba
 /// Returns the finding for [`Rest::Damaged`].
 pub(super) fn describe(segment: &SegmentFile, position: u64) -> String {
     format!(
-        "{} is damaged at byte {position}, so a start can lose records. Copy the directory first. Then restore \
-         it from a backup or another replica",
+        "{} is corrupt at byte {position}, so starting the node can lose records. Copy the directory first. \
+         Then restore it from a backup or another replica",
         segment.path.display()
     )
 }

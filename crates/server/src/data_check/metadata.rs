@@ -1,4 +1,4 @@
-//! Checks this node's copy of the metadata: feature levels, voters and dynamic values.
+//! Checks this node's copy of the metadata: feature levels, voters and dynamic configs.
 
 use std::{path::Path, sync::Arc};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{dynamic_values, quorum::initial_voters::is_only_voter};
 
-/// The metadata after the records that were read.
+/// The state that results from replaying the metadata records read so far.
 #[derive(Default)]
 struct Replayed {
     image: Image,
@@ -25,7 +25,7 @@ struct Replayed {
     end: Offset,
 }
 
-/// Checks the metadata, as far as it can be read. Returns the configuration with its dynamic values.
+/// Checks the metadata, as far as it can be read. Returns the configuration with the dynamic configs applied.
 pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig {
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     let dir = Path::new(&fixed.dirs.metadata_log_dir).join(name);
@@ -34,7 +34,7 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
     let rest = found.note(read);
     if rest == Some(Rest::Nothing) && replayed.end == 0 && is_only_voter(fixed) && has_partitions(fixed) {
         found.errors.push(format!(
-            "The metadata log in {} is missing or empty, so the start would rename all partitions as strays. \
+            "The metadata log in {} is missing or empty, so startup would rename all partitions as strays. \
              Restore or mount it",
             dir.display()
         ));
@@ -42,7 +42,7 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
     if rest == Some(Rest::Torn) {
         found.warnings.push(format!(
             "The metadata in {} was checked only up to offset {}, because no intact batch follows. If the \
-             node runs, repeat the check. Otherwise, copy the directory first: a start cuts off the rest",
+             node runs, repeat the check. Otherwise, copy the directory first: startup truncates the rest",
             dir.display(),
             replayed.end
         ));
@@ -57,7 +57,7 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
     found.errors.extend(dynamic_values::refusals(&Arc::new(fixed.clone()), image));
     found.warnings.extend(dynamic_values::outdated(&Image::new(), image, usize::MAX));
     let mut current = fixed.start_with(image.configs.broker_default(), image.configs.broker(fixed.node_id));
-    // The refusals have named these keys.
+    // These settings were already reported as errors by `refusals` above.
     current.broken.retain(|rule| table::find_broker(rule.key).is_none_or(|it| it.status != Status::Refused));
     found.warnings.extend(dynamic_values::without_effect(&current, fixed));
     current
@@ -70,7 +70,8 @@ fn has_partitions(config: &BrokerConfig) -> bool {
 }
 
 impl Replayed {
-    /// Reads the newest snapshot and the records after it. Stops at damage, and adds it to `errors`.
+    /// Reads the newest snapshot and the records after it. Stops at the first corruption and adds it to
+    /// `errors`.
     fn read(&mut self, dir: &Path, errors: &mut Vec<String>) -> Result<Rest, RaftError> {
         if let Some(id) = checkpoint::newest(dir)? {
             checkpoint::read(dir, id)?.iter().try_for_each(|batch| self.apply(batch))?;
@@ -95,7 +96,7 @@ impl Replayed {
         Ok(rest)
     }
 
-    /// Applies a batch of the log, unless the snapshot has it.
+    /// Applies a batch of the log, unless the snapshot already covers it.
     fn follow(&mut self, batch: &Batch) -> Result<(), RaftError> {
         let header = &batch.header;
         if header.base_offset > self.end {
@@ -137,7 +138,7 @@ fn unsupported_features(image: &Image) -> Vec<String> {
     image.features.iter().filter_map(problem).collect()
 }
 
-/// Explains why this controller needs more than a restart with Ottla.
+/// Returns a warning if moving this controller from Kafka to Ottla takes more than a restart.
 fn quorum_warning(config: &BrokerConfig, quorum: &Membership, image: &Image) -> Option<String> {
     let is_static = quorum.kraft_version == 0;
     let voters = if is_static { config.quorum.voters.len() } else { quorum.voters.len() };
@@ -151,8 +152,8 @@ fn quorum_warning(config: &BrokerConfig, quorum: &Membership, image: &Image) -> 
         ));
     }
     (is_static && voters == 0 && is_only_voter(config)).then(|| {
-        "The quorum is static, but controller.quorum.voters is not set. The start would make it dynamic, which \
-         Kafka before 3.9 cannot read. To keep the way back, set controller.quorum.voters"
+        "The quorum is static, but controller.quorum.voters is not set. Startup would make it dynamic, \
+         which Kafka before 3.9 cannot read. To keep a rollback possible, set controller.quorum.voters"
             .to_owned()
     })
 }

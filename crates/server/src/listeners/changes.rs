@@ -27,13 +27,13 @@ pub(crate) struct OpenListeners {
     following: Task,
 }
 
-/// The parts that a change of the listeners needs.
+/// The dependencies for changing the listeners.
 pub(crate) struct Links {
     pub(crate) configs: watch::Receiver<Arc<BrokerConfig>>,
     pub(crate) security: Security,
     /// Tells the controller the new addresses.
     pub(crate) registration: Registration,
-    /// The addresses that the controller knows.
+    /// The endpoints that are registered with the controller.
     pub(crate) advertised: Vec<Endpoint>,
 }
 
@@ -45,7 +45,8 @@ struct Follower {
 }
 
 impl OpenListeners {
-    /// Serves clients on the bound listeners, and then on those of the newest configuration.
+    /// Serves clients on the bound listeners, and from then on keeps the listeners in line with the
+    /// configuration.
     pub(crate) fn serve(server: Server, bound: Vec<Bound>, links: Links) -> Self {
         let server = Arc::new(server);
         let open = endpoints::ports(&bound);
@@ -89,7 +90,8 @@ impl Follower {
             let is_alive = if next == self.links.advertised {
                 tokio::select! {
                     () = self.links.registration.until_dirs_are_missing(), if may_lack_dirs => {
-                        // The next round registers again.
+                        // Clearing the list makes the next iteration register again, now with the log
+                        // directories.
                         self.links.advertised.clear();
                         may_lack_dirs = false;
                         true
@@ -102,7 +104,7 @@ impl Follower {
                         self.links.advertised = next;
                         true
                     }
-                    // The next round advertises the newer listeners.
+                    // The next iteration advertises the newer listeners.
                     changed = changed => changed.is_ok(),
                 }
             };
@@ -140,8 +142,8 @@ impl Follower {
     }
 }
 
-/// Returns a check for new dynamic values. Placeholders must have values, and every listener must be able to
-/// use its key stores. The addresses of new listeners must be free.
+/// Returns the validation for new dynamic configs: all placeholders must resolve, every listener must be able
+/// to use its key stores, and the addresses of new listeners must be free.
 pub(crate) fn check(security: &Security, configs: &watch::Receiver<Arc<BrokerConfig>>) -> CheckFiles {
     let security = security.clone();
     let configs = configs.clone();
@@ -168,8 +170,8 @@ pub(crate) fn check(security: &Security, configs: &watch::Receiver<Arc<BrokerCon
     })
 }
 
-/// Explains why a new listener could not open. Host names are not checked, because resolving them may take
-/// long.
+/// Returns an error message if the address of a new listener is already in use. Host names are not checked,
+/// because resolving them may be slow.
 fn used_address(current: &BrokerConfig, next: &BrokerConfig) -> Option<String> {
     let is_open = |name: &str| current.listeners.listeners.iter().any(|known| known.endpoint.name == name);
     let new = next.listeners.listeners.iter().map(|listener| &listener.endpoint);

@@ -32,7 +32,7 @@ pub(super) fn write_line(line: &mut String, wall: i64, event: &Event<'_>) -> fmt
     line.write_str("}\n")
 }
 
-/// Appends members to an object that has one already.
+/// Appends members to a JSON object that already has at least one.
 struct Members<'a>(&'a mut String);
 
 impl Members<'_> {

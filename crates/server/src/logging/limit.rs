@@ -1,4 +1,8 @@
-//! Limits the rate of log lines that clients can cause.
+//! Limits the rate and length of log lines that clients can trigger.
+//!
+//! Without a limit, a client could flood the log, for example with requests that are denied. Each affected
+//! logger may therefore write only a fixed number of bytes per time window. Further lines are suppressed, and
+//! a later warning reports how many.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -16,17 +20,18 @@ const LOGGERS: [&str; 5] = [
     "ottla_coordinator_manager::driver",
     "ottla_membership::controller::active",
 ];
-/// A logger below these prefixes that limits itself. It names each client once, so no line may be left out.
+/// A logger that matches these prefixes but limits itself. It reports each client only once, so none of its
+/// lines may be suppressed.
 const SELF_LIMITED: &str = "ottla_router::closing";
 /// Length of a window in milliseconds.
 const WINDOW_MS: u128 = 100;
 /// Bytes after which a logger writes no more lines in a window.
 const WINDOW_BYTES: usize = 6_000;
-/// Length in bytes at which a line of a limited logger is cut.
+/// Length in bytes at which a line of a rate-limited logger is truncated.
 const MAX_LIMITED_LINE: usize = 1_500;
-/// Length in bytes at which other lines are cut. They can quote a client's names, too.
+/// Length in bytes at which other lines are truncated, because they too can quote names that a client chose.
 const MAX_LINE: usize = 8_000;
-/// Time from the first line that is left out to the report of their number.
+/// Time from the first suppressed line to the warning that reports how many were suppressed.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// The recent output of each limited logger.
@@ -46,7 +51,7 @@ pub(super) fn applies(line: &Metadata<'_>) -> bool {
     *line.level() <= Level::INFO && is_limited && line.target() != SELF_LIMITED
 }
 
-/// Cuts a line that is too long.
+/// Truncates a line that is too long.
 pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
     let most = if applies(kind) { MAX_LIMITED_LINE } else { MAX_LINE };
     if line.len() > most && *kind.level() <= Level::INFO {
@@ -56,7 +61,8 @@ pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
 }
 
 impl Limits {
-    /// True if the logger may write a line at `now` (monotonic). Otherwise, counts the line for a report.
+    /// True if the logger may write a line at the monotonic time `now`. Otherwise counts the line as
+    /// suppressed.
     pub(super) fn admits(&self, logger: &'static str, now: Duration) -> bool {
         let mut outputs = self.0.lock();
         let window = now.as_millis() / WINDOW_MS;
@@ -67,7 +73,8 @@ impl Limits {
         }
         let runtime = (output.bytes >= WINDOW_BYTES).then(Handle::try_current);
         let Some(Ok(runtime)) = runtime else { return true };
-        // A flood gets no new window before it pauses or is reported. So a slow request writes little, too.
+        // Extend the exhausted window, so that a flood gets no new allowance until it pauses or is reported.
+        // This keeps the output small even for a slow request that logs over many windows.
         output.window = window + 1;
         output.left_out += 1;
         if output.left_out == 1 {
@@ -75,7 +82,7 @@ impl Limits {
             spawn_job_on(&runtime, async move {
                 tokio::time::sleep(REPORT_AFTER).await;
                 let count = outputs.lock().remove(logger).map_or(0, |output| output.left_out);
-                tracing::warn!("Left out {count} lines of {logger}, because clients cause too many");
+                tracing::warn!("Suppressed {count} lines of {logger}, because clients trigger too many");
             });
         }
         false

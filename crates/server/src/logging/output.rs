@@ -1,4 +1,9 @@
-//! Writes lines to standard output on one thread, so that a blocked output stops no other (docs/adr/0061).
+//! Writes log lines to standard output on a dedicated thread (docs/adr/0061).
+//!
+//! A write can block indefinitely, for example on a hung disk or a full pipe, which must not stall the
+//! threads that log. They therefore only queue their lines. After a warning, an error or an audit line, the
+//! thread waits briefly for the write, so that a crash does not lose the line. When the queue is full, lines
+//! are dropped, and an error later reports how many.
 
 use std::{
     cell::Cell,
@@ -14,13 +19,14 @@ use ottla_service::Thread;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, poll};
 
-/// Longest wait of a thread for the write of its line. Afterwards the output counts as stalled.
+/// Longest time that a thread waits for its line to be written. After that, the output counts as stalled.
 const PATIENCE: Duration = Duration::from_millis(50);
-/// Bytes of unwritten lines from which all threads wait, so that a healthy output can keep up with a flood.
+/// Unwritten bytes above which threads wait for lines of any priority, so that a healthy output can keep up
+/// with a flood.
 const CROWDED: usize = 64 << 10;
-/// Bytes of unwritten lines from which further ones are dropped and counted.
+/// Unwritten bytes at which further lines are dropped and counted.
 const MAX_UNWRITTEN: usize = 1 << 20;
-/// Further bytes for errors and audit lines. Beyond them, these lines are dropped, too.
+/// Extra queue capacity in bytes for errors and audit lines. Beyond it, these lines are dropped too.
 const RESERVE: usize = 1 << 20;
 
 thread_local! {
@@ -28,13 +34,14 @@ thread_local! {
     static IS_WRITER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The weight of a line.
+/// The importance of a line.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     Ordinary,
-    /// From here on, the thread that logs waits for the write, so that a crash does not lose the line.
+    /// At this priority and above, the logging thread waits for the write, so that a crash does not lose the
+    /// line.
     Warning,
-    /// From here on, the line may use the reserve.
+    /// At this priority and above, the line may use [`RESERVE`].
     Error,
     Audit,
 }
@@ -52,15 +59,16 @@ struct Queue {
     next: Round,
     /// Bytes of `next`, and of the round that is being written.
     unwritten: usize,
-    /// Number of all lines so far.
+    /// Number of lines submitted so far, including dropped ones.
     offered: u64,
     /// Number of lines that are written, or reported as dropped.
     settled: u64,
-    /// True from a wait in vain until the writer has caught up. No thread waits for its line meanwhile.
+    /// True from the time a wait times out until the writer has caught up. Meanwhile, no thread waits for its
+    /// line.
     is_stalled: bool,
 }
 
-/// The work that the writer takes at once.
+/// The batch of lines that the writer takes from the queue at once.
 #[derive(Default)]
 struct Round {
     lines: String,
@@ -132,7 +140,7 @@ impl Output {
     }
 
     fn write_round(&self, Round { lines, dropped, dropped_audit }: &Round) {
-        // A pipe mixes larger writes with those of other processes.
+        // Write line by line, because a pipe may interleave larger writes with those of other processes.
         lines.split_inclusive('\n').for_each(|line| self.write_now(line));
         if *dropped > 0 {
             tracing::error!(
@@ -174,7 +182,7 @@ mod tests {
             let (reader, writer) = pipe().expect("a pipe");
             rustix::io::ioctl_fionbio(&writer, is_nonblocking).expect("is a pipe");
             let output = Output::start(writer).expect("starts");
-            // This line exceeds the pipe, so the writer takes no later one.
+            // This line exceeds the pipe's capacity, so the writer blocks on it and takes no later line.
             output.write(&format!("{}\n", " ".repeat(MAX_UNWRITTEN - 10_000)), Priority::Ordinary);
             let mut reader = BufReader::new(reader);
             reader.fill_buf().expect("the writer has begun");

@@ -1,5 +1,6 @@
-//! Chooses the first voters of this node's quorum: the voters from formatting, or the configured voters.
-//! Without either, the node joins the quorum of the bootstrap servers, or is the only voter.
+//! Chooses the initial voters of this node's quorum: those written by formatting, or else those in
+//! `controller.quorum.voters`. Without either, the node joins the quorum at the bootstrap servers, or becomes
+//! the only voter if these name no other controller.
 
 use std::{net::IpAddr, path::Path};
 
@@ -11,7 +12,7 @@ use ottla_metadata::records;
 use ottla_raft::{InitialVoters, Membership, RaftError, SnapshotId, Voter, VoterEndpoint, checkpoint};
 use uuid::Uuid;
 
-/// Returns the first members of the quorum. `dir` is the directory of the metadata log.
+/// Returns the initial voters of the quorum. `dir` is the directory of the metadata log.
 pub(super) fn initial_voters(
     config: &BrokerConfig,
     dir: &Path,
@@ -72,7 +73,7 @@ fn is_own((host, port): &(String, u16), endpoints: &[VoterEndpoint]) -> bool {
     })
 }
 
-/// First records of a new cluster, which formatting has chosen.
+/// The bootstrap records of a new cluster, as chosen by formatting.
 pub(crate) struct FirstRecords {
     /// Feature levels, limited to those of this release. Unknown features and those with level 0 are left
     /// out.
@@ -82,11 +83,13 @@ pub(crate) struct FirstRecords {
 }
 
 impl FirstRecords {
-    /// Adds the users that variables name. Users from formatting come later, and so replace them.
+    /// Adds the users that environment variables define. Users from formatting come later in the list, so
+    /// they take precedence.
     ///
-    /// A restored cluster gets none, because they may have been deleted or changed before its backup.
+    /// Adds none to a restored cluster, because these users may have been deleted or changed before its
+    /// backup.
     pub(crate) fn add_users(&mut self, users: impl Iterator<Item = UserScramCredentialRecord>) {
-        // Only a restore has handed out producer ids already.
+        // Only the bootstrap records of a restored cluster contain a producer id allocation.
         if !self.others.iter().any(|record| matches!(record, MetadataRecord::ProducerIds(_))) {
             self.others.splice(..0, users.map(MetadataRecord::UserScramCredential));
         }
@@ -108,7 +111,7 @@ pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
     let mut formatted = Vec::new();
     for batch in batches.iter().filter(|batch| !batch.header.is_control()) {
         let facts = records::decode(batch, 0)
-            .map_err(|why| anyhow::anyhow!("The bootstrap snapshot is damaged: {why}"))?;
+            .map_err(|why| anyhow::anyhow!("The bootstrap snapshot is corrupt: {why}"))?;
         for fact in &facts {
             match fact.record() {
                 Some(MetadataRecord::FeatureLevel(level)) => {

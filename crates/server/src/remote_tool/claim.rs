@@ -4,10 +4,11 @@ use ottla_bucket::Bucket;
 use ottla_tiered_core::owner::{Identity, is_drill};
 use ottla_tiered_manager::owner::Takeover;
 
-/// Returns the text to print. The owner gets a new generation too, which ends its hold on deletions.
+/// Claims the bucket and returns the text to print. A cluster that already owns the bucket also gets a new
+/// generation, which resumes its deletions if they were suspended.
 pub(super) async fn run(bucket: &Bucket, identity: Identity) -> Result<String, String> {
     if is_drill(&identity.cluster_id) {
-        return Err("a restore drill cannot own a bucket. Restore again without --drill".to_owned());
+        return Err("a restore test cannot own a bucket. Restore again without --drill".to_owned());
     }
     let takeover = Takeover::begin(bucket).await?;
     if takeover.claims().generation_of(&identity).is_err() {

@@ -1,4 +1,4 @@
-//! The topics of the bucket, compared with those of the cluster: `ottla remote list` and `purge`.
+//! `ottla remote list` and `purge`: compares the topics in the bucket with those of the cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 
 use crate::cli::TopicChoice;
 
-/// Stands for a name that no object has. No topic can have this name.
+/// Placeholder for a topic whose name cannot be found in the bucket. It is not a valid topic name.
 const UNKNOWN_NAME: &str = "?";
 
 /// A topic that has objects in the bucket.
@@ -79,7 +79,7 @@ pub(super) async fn list(bucket: &Bucket, client: &Client) -> Result<String, Str
     Ok(table(&survey(bucket, client).await?))
 }
 
-/// Finds the one topic that the operator means. It is not in use.
+/// Finds the one deleted or orphaned topic that matches the operator's choice.
 pub(super) async fn choose(bucket: &Bucket, client: &Client, choice: &TopicChoice) -> Result<Stored, String> {
     let mut topics = survey(bucket, client).await?;
     topics.retain(|topic| {
@@ -99,7 +99,8 @@ pub(super) async fn choose(bucket: &Bucket, client: &Client, choice: &TopicChoic
         .ok_or_else(|| "the bucket has no such deleted or orphaned topic. See ottla remote list".to_owned())
 }
 
-/// Orders the brokers to delete a topic's objects. They withdraw the order if the topic is in use after all.
+/// Writes a notice that tells the brokers to delete a topic's objects. They cancel the purge if the topic
+/// turns out to be in use.
 pub(super) async fn purge(bucket: &Bucket, topic: &Stored, is_confirmed: bool) -> Result<String, String> {
     if !is_confirmed {
         return Err(format!("this deletes all records of topic {topic} for good. Confirm it with --yes"));

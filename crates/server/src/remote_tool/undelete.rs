@@ -1,4 +1,5 @@
-//! `ottla remote undelete`: creates a topic again with its old id. Its leaders then continue from the bucket.
+//! `ottla remote undelete`: re-creates a topic with its old id, so that its leaders continue from the
+//! segments in the bucket.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,11 @@ use ottla_types::{ErrorCode, LeaderEpoch};
 
 use super::topics::Stored;
 
-/// Time in ms that the controller may take. Then the command fails, and can be repeated.
+/// Time in ms that the controller may take to create the topic. After a timeout, the command can be run
+/// again.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Brings back a topic, and returns the summary.
+/// Undeletes a topic and returns the summary.
 pub(super) async fn run(
     bucket: &Bucket,
     client: &Client,
@@ -58,7 +60,8 @@ async fn count_partitions(bucket: &Bucket, topic: &Stored) -> Result<i32, String
         .ok_or_else(|| format!("topic {topic} has no segments in the bucket"))
 }
 
-/// Returns the topic to create. Without a description, no default may expire its records.
+/// Returns the topic to create. If the bucket has no description of it, the retention is unlimited, so that
+/// the cluster's defaults cannot expire its records.
 fn request(
     name: &str,
     partitions: i32,
@@ -96,11 +99,11 @@ async fn validate(client: &Client, topic: &Stored, wanted: &CreatableTopic) -> R
     }
 }
 
-/// Makes the deletion void. Fails if a broker has begun to delete the objects meanwhile.
+/// Cancels the pending deletion. Fails if a broker has begun to delete the objects in the meantime.
 async fn stop_purge(bucket: &Bucket, topic: &Stored, epoch: LeaderEpoch) -> Result<(), String> {
     notices::write(bucket, topic.id, NoticeKind::Undeleted, epoch).await?;
     let mut now = notices::read(bucket, topic.id).await?;
-    // The end of a purge deletes all notices.
+    // A purge deletes all notices when it finishes, so if ours is gone, the topic has been purged.
     let has_ended = now.undeleted.is_none();
     now.undeleted = topic.notices.undeleted;
     if has_ended || now.is_purged() {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::cli::CheckArgs;
 
-/// The logs of a dir, and texts about those that cannot be opened.
+/// The logs of a directory, and messages about those that cannot be opened.
 #[derive(Default)]
 struct Found {
     logs: Collect,
@@ -39,7 +39,7 @@ impl Loader for Found {
     }
 }
 
-/// Runs the command. The exit code is 0 if there is no damage, and 1 otherwise.
+/// Runs the command. The exit code is 0 if there is no corruption, and 1 otherwise.
 pub fn run(args: &CheckArgs, clock: Arc<dyn Clock>) -> ExitCode {
     with_logs(&args.dir, clock, |logs, mut problems| {
         verify_all(logs, &mut problems)?;
@@ -51,21 +51,21 @@ pub fn run(args: &CheckArgs, clock: Arc<dyn Clock>) -> ExitCode {
         writeln!(io::stdout(), "Logs checked: {count}, with {bytes} bytes. Problems left: {left}")?;
         if logs.iter().any(|log| log.is_closed() || !log.reader().damage().is_empty()) {
             let hint = "A running broker copies these records from other replicas. If there is no healthy copy, \
-                        restore the files from a backup, or give the records up with `ottla storage salvage`";
+                        restore the files from a backup, or discard the records with `ottla storage salvage`";
             writeln!(io::stdout(), "{hint}")?;
         }
         Ok(left == 0)
     })
 }
 
-/// Opens the logs of a stopped broker for `work`, which also gets texts about the logs that cannot be opened.
-/// The exit code is 0 if `work` returns true.
+/// Opens the logs of a stopped broker and passes them to `work`, together with messages about the logs that
+/// cannot be opened. The exit code is 0 if `work` returns true.
 pub(super) fn with_logs(
     path: &Path,
     clock: Arc<dyn Clock>,
     work: impl FnOnce(&mut Vec<Log>, Vec<String>) -> Result<bool>,
 ) -> ExitCode {
-    // Opening a log may cut off a torn end, which the operator must hear of.
+    // Enable warnings, because opening a log may truncate a torn write, which the operator must be told.
     drop(crate::logging::start(&[("OTTLA_LOG".into(), "warn".into())], Arc::clone(&clock)));
     let run = || {
         let dir = open(path, clock)?;
@@ -74,12 +74,13 @@ pub(super) fn with_logs(
         let mut problems = found.problems.into_inner();
         if removed > 0 {
             problems
-                .push(format!("Removed {removed} bytes of damaged log ends after a crash, as a start does"));
+                .push(format!("Removed {removed} bytes of corrupt log tails after a crash, as startup does"));
         }
         let is_whole = problems.is_empty();
         let mut logs = found.logs.into_logs();
         let result = work(&mut logs, problems);
-        // The epoch promises the controller that no record is missing.
+        // Keep the previous broker epoch only if nothing is lost, because it tells the controller that no
+        // record is missing.
         let epoch = if is_whole && logs.iter().all(|it| it.loss().is_none()) {
             dir.previous_broker_epoch()
         } else {
@@ -142,7 +143,7 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
     }
 }
 
-/// Returns texts about the loss and the known damage of a log.
+/// Returns messages about the lost records and the known corruption of a log.
 fn problems_of(log: &Log) -> Vec<String> {
     let name = log.partition();
     let reader = log.reader();
@@ -155,7 +156,7 @@ fn problems_of(log: &Log) -> Vec<String> {
     });
     let damage = reader.damage().into_iter().map(|Damage { segment, bytes, offsets }| {
         format!(
-            "{name} is damaged: offsets {} to {} cannot be read from {} (bytes {} to {})",
+            "{name} is corrupt: offsets {} to {} cannot be read from {} (bytes {} to {})",
             offsets.start,
             offsets.end - 1,
             reader.segment_path(segment).display(),

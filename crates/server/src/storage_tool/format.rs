@@ -32,7 +32,7 @@ struct Plan {
     quorum: Membership,
     release: Release,
     features: Vec<(String, i16)>,
-    /// First users of the cluster.
+    /// Initial users of the cluster.
     users: Vec<UserScramCredentialRecord>,
 }
 
@@ -50,7 +50,7 @@ pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCor
     }
 }
 
-/// Writes the bootstrap snapshot: the first voters, features and users of the cluster.
+/// Writes the bootstrap snapshot: the initial voters, features and users of the cluster.
 fn bootstrap(dir: &str, plan: &Plan) -> Result<(), String> {
     let level = plan.features.first().map_or(0, |(_, level)| *level);
     let facts = plan.features.iter().map(|(name, feature_level)| {
@@ -138,7 +138,8 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
         let release = plan.release.name;
         outcome.say(format!("Formatting {kind} directory {dir} with metadata.version {release}."));
         let directory_id = if is_metadata { plan.metadata_directory_id } else { random_id(rng) };
-        // Write the identity last. After a crash before that, the directory still counts as not formatted.
+        // Write `meta.properties` last, so that the directory still counts as unformatted after a crash
+        // before that.
         let written = if is_metadata && config.is_controller { bootstrap(dir, plan) } else { Ok(()) };
         let formatted =
             written.and_then(|()| format_one(dir, &args.cluster_id, config.node_id, directory_id));
@@ -202,8 +203,9 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
     Ok(bootstrap)
 }
 
-/// Checks `kraft.version`. With level 1, voters have a node id and a directory id. With level 0, they have
-/// only a node id. The level follows from the options for the first controllers.
+/// Checks that a requested `kraft.version` agrees with the options for the initial controllers, which
+/// determine the level. With level 1, voters have a node id and a directory id. With level 0, they have only
+/// a node id.
 fn kraft_version(args: &FormatArgs) -> Result<(), String> {
     const FLAGS: &str = "--standalone, --initial-controllers, or --no-initial-controllers";
     let mut levels = args.features.iter().filter_map(|asked| parse_feature(asked).ok());
@@ -234,7 +236,7 @@ fn users(
     args.scram.iter().map(|text| scram::credential(text, rng)).collect()
 }
 
-/// Returns the first voters, and the id of the metadata directory.
+/// Returns the id of the metadata directory, and the initial voters.
 pub(super) fn quorum(
     first: &Quorum,
     config: &BrokerConfig,
@@ -265,7 +267,7 @@ pub(super) fn quorum(
             })?;
             Ok((own.directory_id, dynamic(voters)))
         }
-        // Without bootstrap servers, a process with both roles is a quorum of its own.
+        // Without bootstrap servers, a process with both roles forms a quorum by itself and needs no option.
         Quorum::Unspecified if config.is_controller && !is_static && !config.quorum.bootstrap_servers.is_empty() => {
             Err("Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
                  --standalone, --initial-controllers, or --no-initial-controllers."

@@ -1,4 +1,5 @@
-//! The identity of this process: the same cluster id and node id in all its log directories.
+//! The identity of this node: the cluster id and node id in `meta.properties`, which must be the same in all
+//! its log directories.
 
 use std::{
     collections::BTreeMap,
@@ -25,22 +26,27 @@ pub struct Identity {
     pub directory_ids: Vec<Option<Uuid>>,
     /// Id of the directory with the metadata log.
     pub metadata_directory_id: Option<Uuid>,
-    /// Directories that this start has formatted.
+    /// Directories that were formatted during this startup.
     pub formatted: Vec<String>,
 }
 
-/// Reads the log directories when the broker starts. With `format_all`, formats every directory that is not
-/// formatted yet, with the given cluster id. Only a quorum's only voter may choose a new id. Without
-/// `format_all`, formats only new directories beside a formatted metadata directory. Kafka does the same
-/// after a disk was added or replaced.
+/// Reads the identity of the log directories at startup, and formats new ones.
 ///
-/// The metadata directory is not formatted if another directory is in use. The records there would not belong
-/// to any topic of the new metadata. A directory without an id gets one: Kafka before 3.7 did not write ids.
+/// With `format_all`, every unformatted directory is formatted with the given cluster id. A node may choose a
+/// new id only if it is the only voter of its quorum. Without `format_all`, new directories are formatted
+/// only if the metadata directory is already formatted, as Kafka does after a disk was added or replaced.
+///
+/// The metadata directory is never formatted if another directory contains data, because those records would
+/// not belong to any topic in the new metadata. A directory without a directory id gets one, because Kafka
+/// before 3.7 did not write them.
 ///
 /// # Errors
-/// One line. A directory is not formatted, belongs to another cluster or node, or is listed twice, or the
-/// metadata directory cannot be read. Or a restore is unfinished, the cluster id is unknown, or a new node
-/// would guard a restored cluster less. Or a directory has a format that this version cannot read.
+/// A one-line message if:
+/// - a directory is not formatted, belongs to another cluster or node, is listed twice, or has a format that
+///   this version cannot read;
+/// - the metadata directory cannot be read;
+/// - a restore is unfinished, or the cluster id is unknown;
+/// - a new node's settings protect the data less than those of the restored cluster that it joins.
 pub fn ensure_formatted(
     config: &BrokerConfig,
     format_all: bool,
@@ -82,7 +88,8 @@ pub fn ensure_formatted(
     })
 }
 
-/// Returns the errors of [`ensure_formatted`], and those that make a directory offline. Only reads.
+/// Returns the errors that [`ensure_formatted`] would report, and those that make a directory offline. Writes
+/// nothing.
 pub(crate) fn identity_problems(
     config: &BrokerConfig,
     format_all: bool,
@@ -105,7 +112,7 @@ struct Examined {
     cluster_id: Option<String>,
 }
 
-/// Makes the checks of [`ensure_formatted`] that only read the directories.
+/// Runs the read-only checks of [`ensure_formatted`].
 fn examine(config: &BrokerConfig, format_all: bool, cluster_id: Option<&str>) -> Result<Examined, String> {
     let mut dirs = directories(config);
     check_distinct(&dirs)?;
@@ -199,8 +206,8 @@ fn add_missing_ids(
     Ok(())
 }
 
-/// Refuses two names of the same directory. Without this check, the later error would say that another
-/// process has locked it.
+/// Rejects two paths that lead to the same directory. Without this check, opening it would fail later with
+/// the misleading error that another process has locked it.
 pub(super) fn check_distinct(dirs: &[String]) -> Result<(), String> {
     let places: Vec<PathBuf> = dirs.iter().map(|dir| canonical(Path::new(dir))).collect();
     for (at, place) in places.iter().enumerate() {
@@ -243,7 +250,7 @@ pub(super) fn read_one(dir: &str) -> Result<Option<MetaProperties>, String> {
     MetaProperties::read(Path::new(dir)).map_err(|fault| fault.to_string())
 }
 
-/// Returns a formatted directory that contains more than its identity.
+/// Returns a formatted directory that contains more than `meta.properties`, if there is one.
 fn in_use<'a>(dirs: &'a [String], found: &[Option<MetaProperties>]) -> Result<Option<&'a String>, String> {
     for (dir, _) in dirs.iter().zip(found).filter(|(_, meta)| meta.is_some()) {
         let failed = |error: std::io::Error| format!("cannot list {dir}: {error}");

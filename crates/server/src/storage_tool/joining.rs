@@ -1,6 +1,8 @@
-//! Refuses a node that would open a restored cluster (docs/restore.md).
+//! Keeps a node from joining a restored cluster if its settings protect the data less than the cluster's,
+//! because it would expose the restored data (docs/restore.md).
 //!
-//! Each node is compared once: at its format if it can read the bucket, or else when it gets the metadata.
+//! Each node is checked once: when it is formatted if it can read the bucket then, or else when it receives
+//! the metadata. A marker file records that the check has passed or was waived.
 
 use std::{fs::File, path::Path, time::Duration};
 
@@ -13,13 +15,14 @@ use tokio::time::timeout;
 
 use crate::quorum::initial_voters::is_only_voter;
 
-/// Longest wait for the bucket's claims. Then the check is left to the start.
+/// Longest wait for the bucket's ownership claims. After a timeout, the check is deferred to startup.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The empty file in the metadata directory of a node that needs no further comparison.
+/// Name of the empty marker file in the metadata directory of a node that needs no further check.
 const ACCEPTED: &str = "settings-accepted";
 
-/// Checks the settings of a node without metadata. True if they were compared and fit. A store that fails is
-/// no error, because other clusters must be able to grow meanwhile.
+/// Checks the settings of a node that has no metadata yet against the backup in the bucket. Returns true if
+/// they were compared and passed. An unavailable object store is not an error, because clusters that were
+/// never restored must be able to add nodes during an outage.
 ///
 /// # Errors
 /// The weaker settings with the remedy, or the reason why a restored cluster's backup cannot be read.
@@ -32,7 +35,7 @@ pub(super) fn check(config: &BrokerConfig, cluster_id: &str) -> Result<bool, Str
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
     let opened = runtime.block_on(async {
         let bucket = Bucket::open(store).map_err(|error| error.to_string())?.read_only();
-        let claims = timeout(PATIENCE, read_claims(&bucket)).await.map_err(|_| "the store is silent")??;
+        let claims = timeout(PATIENCE, read_claims(&bucket)).await.map_err(|_| "the store timed out")??;
         Ok::<_, String>((bucket, claims))
     });
     let checked = match opened {
@@ -45,15 +48,16 @@ pub(super) fn check(config: &BrokerConfig, cluster_id: &str) -> Result<bool, Str
         }
         Err(_) => Ok(false),
     };
-    // A thread may still wait for the store.
+    // A thread may still be blocked on the object store.
     runtime.shutdown_background();
     checked.map_err(|why| format!("{why}. To join anyway, run ottla storage format with --accept-settings"))
 }
 
-/// Checks the settings of a node with the first image of a restored cluster, unless they are accepted.
+/// Checks the settings of a node against the first image of a restored cluster, unless they are already
+/// accepted.
 ///
 /// # Errors
-/// The weaker settings with the remedy, or the fault of the metadata directory.
+/// The weaker settings with the remedy, or an I/O error in the metadata directory.
 pub(crate) fn check_start(config: &BrokerConfig, image: &Image) -> Result<(), String> {
     let dir = &config.dirs.metadata_log_dir;
     if Path::new(dir).join(ACCEPTED).exists() {
@@ -64,7 +68,7 @@ pub(crate) fn check_start(config: &BrokerConfig, image: &Image) -> Result<(), St
     accept(dir)
 }
 
-/// Notes in a metadata directory that its node needs no further comparison.
+/// Writes the marker which records that this node needs no further check.
 pub(super) fn accept(dir: &str) -> Result<(), String> {
     let path = Path::new(dir).join(ACCEPTED);
     let written = File::create(&path).and_then(|_| File::open(dir)?.sync_all());
@@ -77,6 +81,6 @@ fn refuse(risks: &[String]) -> Result<(), String> {
     }
     let risks = risks.join("; ");
     Err(format!(
-        "this node would guard the data less than the restored cluster: {risks}. Change the configuration"
+        "this node would protect the data less than the restored cluster: {risks}. Change the configuration"
     ))
 }

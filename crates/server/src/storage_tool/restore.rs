@@ -1,4 +1,4 @@
-//! `ottla storage restore`: makes the first node of a new cluster from the bucket (docs/restore.md).
+//! `ottla storage restore`: creates the first node of a new cluster from the bucket (docs/restore.md).
 
 mod dirs;
 mod ownership;
@@ -41,7 +41,7 @@ pub fn run(
     }
 }
 
-/// Returns the summary.
+/// Performs the restore and returns the summary.
 fn restore(
     args: &RestoreArgs,
     config: &BrokerConfig,
@@ -98,7 +98,7 @@ fn restore(
     };
     write(&plan, &target, &quorum, &claim.stages(), &ids, clock, &download)?;
     claim.finish()?;
-    let kind = if args.drill { " as a drill, which never writes to the bucket" } else { "" };
+    let kind = if args.drill { " as a test, which never writes to the bucket" } else { "" };
     let next = if target.others.is_empty() { "" } else { ", then add the other nodes" };
     Ok(format!("{summary}Node {} is restored{kind}. Start it{next}.\n", config.node_id))
 }
@@ -117,7 +117,7 @@ fn quorum(config: &BrokerConfig, rng: &mut dyn RngCore) -> Result<(Uuid, Members
     }
 }
 
-/// Opens the bucket. A dry run and a drill can only read it.
+/// Opens the bucket. It is read-only for a dry run or a restore test.
 fn open_bucket(args: &RestoreArgs, config: &BrokerConfig) -> Result<(Runtime, Bucket), String> {
     let store = config.remote.store.as_ref();
     let store =
@@ -128,7 +128,8 @@ fn open_bucket(args: &RestoreArgs, config: &BrokerConfig) -> Result<(Runtime, Bu
     Ok((runtime, if args.dry_run || args.drill { bucket.read_only() } else { bucket }))
 }
 
-/// Reads the bucket. Refuses damage and weaker settings that the operator has not accepted.
+/// Reads the restore plan from the bucket. Fails on corruption or weaker settings, unless the operator has
+/// accepted them.
 fn read_plan(
     runtime: &Runtime,
     bucket: &Bucket,
@@ -149,7 +150,7 @@ fn read_plan(
     let risks = plan.risks();
     if !risks.is_empty() && !args.accept_settings {
         return Err(format!(
-            "this node would guard the data less than the lost cluster, so nothing was restored:\n  {}\n\
+            "this node would protect the data less than the lost cluster, so nothing was restored:\n  {}\n\
              Change the configuration. If this is intended, add --accept-settings",
             risks.join("\n  ")
         ));
@@ -158,8 +159,8 @@ fn read_plan(
         return Ok(plan);
     }
     Err(format!(
-        "the bucket has damage, so nothing was restored:\n  {}\nPut intact copies of these objects back. Or \
-         restore the rest with --accept-damage",
+        "the bucket has corrupt or missing objects, so nothing was restored:\n  {}\nPut intact copies of \
+         these objects back, or restore the rest with --accept-damage",
         plan.damage().join("\n  ")
     ))
 }
@@ -190,7 +191,8 @@ fn write(
     format::write_first_records(&paths[0], quorum, &plan.metadata(target))
 }
 
-/// Shows a progress bar on a terminal while `work` runs. `work` reports its finished steps and all steps.
+/// Shows a progress bar on a terminal while `work` runs. `work` reports the number of finished steps and the
+/// total.
 fn with_bar<T>(title: &'static str, work: impl FnOnce(&dyn Fn(usize, usize)) -> T) -> T {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len}, {eta} left");
     let bar = ProgressBar::new(0).with_style(style.expect("the template is valid")).with_message(title);

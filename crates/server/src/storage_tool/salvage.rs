@@ -1,4 +1,4 @@
-//! `ottla storage salvage`: gives up missing and damaged records with the operator's consent (docs/adr/0081).
+//! `ottla storage salvage`: discards missing and corrupt records with the operator's consent (docs/adr/0081).
 
 use std::{
     io::{self, Write},
@@ -14,7 +14,7 @@ use ottla_types::{Clock, TopicPartition, UNCLEAN_ELECTION_COMMAND};
 use super::check::{verify_all, with_logs};
 use crate::cli::SalvageArgs;
 
-/// Runs the command. The exit code is 1 if a log still needs a salvage.
+/// Runs the command. The exit code is 1 if a log still needs to be salvaged.
 pub fn run(args: &SalvageArgs, clock: Arc<dyn Clock>) -> ExitCode {
     with_logs(&args.dir, clock, |logs, mut problems| {
         for name in &args.partitions {
@@ -44,7 +44,7 @@ pub fn run(args: &SalvageArgs, clock: Arc<dyn Clock>) -> ExitCode {
     })
 }
 
-/// The answers of the operator so far.
+/// Counts the operator's answers so far.
 struct Session<'a> {
     args: &'a SalvageArgs,
     salvaged: usize,
@@ -52,7 +52,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Opens a log that is closed, and then cuts out its damage.
+    /// Opens the log if it is closed, and then removes its corrupt ranges.
     fn salvage(&mut self, log: &mut Log, problems: &mut Vec<String>) -> Result<()> {
         let name = log.partition().clone();
         let is_named = !self.args.partitions.is_empty();
@@ -62,7 +62,8 @@ impl Session<'_> {
             log.salvage(opened.begin(&name, log.topic_id()), &mut |price| self.agrees(&name, price))?;
             opened.into_logs().into_iter().for_each(|opened| *log = opened);
         } else if lacks_end && is_named && self.agrees(&name, &Salvage::default()) {
-            // The replica then no longer withdraws, so that Kafka's controllers can elect it.
+            // The replica then no longer marks itself ineligible for leadership, so that Kafka's controllers
+            // can elect it.
             log.set_loss(Some(Loss::salvaged(log.loss(), None, log.log_end())))?;
         }
         verify_all(std::slice::from_ref(log), problems)?;

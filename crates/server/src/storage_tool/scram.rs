@@ -1,4 +1,4 @@
-//! `--add-scram`: the first users of a new cluster (KIP-900).
+//! `--add-scram`: the initial users of a new cluster (KIP-900).
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,8 @@ pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramC
     Ok(Credential::new(hash, &salted, &salt, iterations).record(hash, user))
 }
 
-/// Returns the credential of a user that Bitnami's variables name. The mechanism must be one of SCRAM.
+/// Returns the credential of a user that Bitnami's environment variables define. The user's mechanism must be
+/// a SCRAM mechanism.
 pub(crate) fn credential_of(user: &PasswordLogin, rng: &mut dyn RngCore) -> UserScramCredentialRecord {
     let hash = if user.mechanism == SaslMechanism::ScramSha256 { Hash::Sha256 } else { Hash::Sha512 };
     let salt = random_salt(rng);

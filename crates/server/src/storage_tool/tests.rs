@@ -1,4 +1,4 @@
-//! Tests of the storage tool with real directories: format, info, and starts of the broker.
+//! Tests of the storage tool with real directories: format, info, and broker startup.
 
 use super::*;
 use crate::{cli::FormatArgs, quorum::initial_voters};
@@ -383,7 +383,7 @@ fn formats_at_the_start_only_if_allowed() {
     assert!(refused.ends_with("meta.properties. Expected 2, but read 1"), "{refused}");
 }
 
-/// Kafka before 3.7 wrote no ids, and neither do people who write the file by hand.
+/// Kafka before 3.7 wrote no directory ids, and neither do people who write `meta.properties` by hand.
 #[test]
 fn gives_an_id_to_directories_without_one() {
     let mut node = Node::new();

@@ -81,7 +81,7 @@ fn create(node: &Node, replicas: i16) {
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
 }
 
-/// Returns the id of a node's log dir.
+/// Returns the id of a node's log directory.
 fn directory_id(place: &Place) -> String {
     let text = std::fs::read_to_string(place.home.data().join("meta.properties")).expect("it is formatted");
     let id = text.lines().find_map(|line| line.strip_prefix("directory.id="));
@@ -108,7 +108,7 @@ fn keeps_acknowledged_records_when_any_node_is_killed() {
     cluster.await_topic("in sync", all_in_sync);
     (0..3).for_each(|partition| cluster.produce(partition, b"before"));
     let mut expected = vec![b"before".to_vec()];
-    // One node is the active controller, and each node process a partition.
+    // One node is the active controller, and each node leads a partition.
     for (id, value) in [(1, &b"one"[..]), (2, b"three"), (3, b"two")] {
         cluster.nodes.remove(&id).expect("it runs").kill();
         (0..3).for_each(|partition| cluster.produce(partition, value));
@@ -122,7 +122,7 @@ fn keeps_acknowledged_records_when_any_node_is_killed() {
     for node in cluster.nodes.values() {
         node.assert_healthy();
     }
-    // Without a majority, nothing can change. The remaining node logs that, with the missing nodes.
+    // Without a majority, nothing can change. The remaining node logs that, and names the missing nodes.
     for id in [2, 3] {
         cluster.nodes.remove(&id).expect("it runs").kill();
     }
@@ -197,7 +197,7 @@ fn separate_controller_and_broker_restart() {
     let stranger = Place::new(2, "c3RyYW5nZXItY2x1c3Rlcg", &listener);
     let output = stranger.home.refused(&[stranger.file()]);
     assert!(output.contains("another cluster"), "{output}");
-    // A process whose log dir is a copy of the broker's.
+    // A process whose log directory is a copy of the broker's.
     let copy = Place::new(3, CLUSTER_ID, &listener);
     let directory = directory_id(&broker);
     let own = directory_id(&copy);

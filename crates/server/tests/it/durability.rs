@@ -72,8 +72,8 @@ impl Sender {
         }
     }
 
-    /// Checks that each acknowledged record is there once, in order. After them, only the first of the
-    /// unacknowledged ones may follow.
+    /// Checks that each acknowledged record is present exactly once and in order. Only a prefix of the
+    /// unacknowledged records may follow them.
     fn verify(&self, client: &mut Client) {
         let read = read_all(client, TOPIC, self.partition);
         let have = i32::try_from(read.len()).expect("few");

@@ -1,5 +1,5 @@
-//! Tests of detecting lost brokers by their closed connections. Sessions and replica lag would take ten
-//! minutes here.
+//! Tests that lost brokers are detected by their closed connections. The session timeout and the replica lag
+//! limit are ten minutes here, so they cannot be what detects the loss.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -97,8 +97,8 @@ fn replaces_a_killed_broker_before_its_session_ends() {
     }
 }
 
-/// Opens connections like those that a broker gives up while the network is cut: they stay open, though no
-/// broker uses them. Each of them has also sent a heartbeat with an invented epoch.
+/// Opens connections like those that a broker abandons during a network partition: they stay open although no
+/// broker uses them. Each of them has also sent a heartbeat with a made-up epoch.
 fn left_behind(cluster: &Three, id: i32) -> Vec<Client> {
     let meta =
         MetaProperties::read(&cluster.places[&id].home.data()).expect("read").expect("it is formatted");

@@ -33,11 +33,12 @@ fn coordinator(node: &Node) -> Option<i32> {
     (found.error_code == 0).then_some(found.node_id.0)
 }
 
-/// Sends a request to the coordinator until it is ready. Returns the coordinator's id and its answer.
+/// Sends a request to the coordinator until it is ready. Returns the coordinator's id, the error code and the
+/// response.
 fn ask<T>(cluster: &Three, ask: impl Fn(&mut Client) -> (i16, T)) -> (i32, i16, T) {
     let mut asked = attempts().filter_map(|()| {
         let id = coordinator(cluster.anyone())?;
-        // This node does not know yet that the coordinator is gone.
+        // Retry if the queried node does not know yet that the coordinator is gone.
         let node = cluster.nodes.get(&id)?;
         let (error, answer) = ask(&mut node.connect());
         (!UNREADY.contains(&error)).then_some((id, error, answer))

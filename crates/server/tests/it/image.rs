@@ -62,7 +62,7 @@ impl Image {
         self.0.path().join(inside)
     }
 
-    /// Moves the image's directories in a text below the temporary directory.
+    /// Rewrites the image's paths in `text` so that they are below the temporary directory.
     fn moved(&self, text: &str) -> String {
         let root = self.0.path().display();
         PLACES.iter().fold(text.to_owned(), |text, place| text.replace(place, &format!("{root}{place}")))
@@ -94,7 +94,7 @@ impl Image {
     }
 }
 
-/// Variables that all modules for test containers set.
+/// Environment variables that all Testcontainers modules set.
 fn variables(kraft: bool) -> Vec<(&'static str, String)> {
     let [client, broker, controller] = ports();
     let mut listeners = format!("PLAINTEXT://0.0.0.0:{client},BROKER://0.0.0.0:{broker}");
@@ -128,8 +128,8 @@ const RUNNING: &str = "Transitioning from RECOVERY to RUNNING";
 const WITH_ZOOKEEPER: &str = "[KafkaServer id=1] started";
 const FORMAT: &str = "kafka-storage format --ignore-formatted -c /etc/kafka/kafka.properties -t";
 
-/// Runs the start script of a module for test containers. Checks the line that it waits for, and writes a
-/// record. `cluster_id` is the value of `CLUSTER_ID`. Returns the image.
+/// Runs the start script of a Testcontainers module, checks for the log line that the module waits for, and
+/// produces a record. `cluster_id` is the value of `CLUSTER_ID`. Returns the image.
 fn serves(shell: &str, script: &str, cluster_id: Option<&str>, ready: &str) -> Image {
     let image = Image::new();
     let mut variables = variables(ready != WITH_ZOOKEEPER);

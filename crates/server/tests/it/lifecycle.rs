@@ -1,4 +1,4 @@
-//! Tests of starts, refused starts, stops and restarts of the process.
+//! Tests of startup, refused startup, shutdown and restart of the process.
 
 use std::net::{TcpListener, TcpStream};
 
@@ -263,7 +263,7 @@ fn keeps_files_for_the_logs_when_too_many_connect() {
     let node = Node::of(home.spawn_with_files(256, &[properties.to_str().expect("text"), "--auto-format"]));
     let mut client = node.connect();
     create_topic(&mut client, "before", 1, &[]);
-    // Most of them wait in the queue of new connections.
+    // Most of them wait in the listen queue.
     let crowd: Vec<_> = (0..400).map(|_| TcpStream::connect(node.address).expect("queued")).collect();
     create_topic(&mut client, "kept", 20, &[]);
     for partition in 0..20 {

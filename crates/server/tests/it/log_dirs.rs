@@ -1,4 +1,4 @@
-//! Tests with several log dirs: failures, and moves of replicas.
+//! Tests with several log directories: disk failures, and moves of replicas between directories.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ use crate::support::{
 const TOPIC: &str = "spread";
 const STORAGE_ERROR: i16 = 56;
 
-/// A node with the dirs `a`, which has the metadata, and `b`.
+/// A node with the log directories `a`, which holds the metadata, and `b`.
 struct Dirs(Home);
 
 impl Dirs {
@@ -49,7 +49,7 @@ impl Dirs {
     }
 }
 
-/// Returns the error code and the partitions of each dir, without unfinished copies.
+/// Returns the error code and the partitions of each directory, without future replicas.
 fn described(client: &mut Client) -> Vec<(i16, Vec<i32>)> {
     let answer = client.call(4, &DescribeLogDirsRequest::default().with_topics(None));
     assert_eq!(answer.error_code, 0);
@@ -145,7 +145,7 @@ fn starts_without_an_unreadable_log_dir() {
     assert_eq!(produce(&mut client, TOPIC, works, plain("two")).error_code, 0);
     drop(client);
     assert!(node.terminate().success());
-    // The replica was not recreated in another dir.
+    // The replica was not recreated in another directory.
     fs::write(&meta, sound).expect("writes");
     let node = dirs.start();
     let mut client = node.connect();

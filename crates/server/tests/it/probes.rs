@@ -1,4 +1,5 @@
-//! Tests that a broker names another one as a leader only after that one has answered a probe.
+//! Tests that a broker's Metadata response names another broker as a leader only after that broker has
+//! answered a probe.
 
 use std::{
     net::TcpListener,
@@ -115,7 +116,7 @@ fn probes_the_leader_that_metadata_names() {
     assert_eq!(created.topics[0].error_code, 0, "{created:?}");
     assert_eq!(metadata(&mut client).topics[0].partitions[0].leader_id, OTHER);
 
-    // After a late answer to a probe, the next requests need no probe. So not each request causes one.
+    // A late response to a probe lets the next requests skip theirs, so not every request causes a probe.
     let mut probed = 0;
     let enough = attempts().any(|()| {
         let before = probes.load(Ordering::Acquire);

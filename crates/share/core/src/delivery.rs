@@ -1,4 +1,4 @@
-//! The deliveries of one share partition, at the partition's leader (ADR 0031).
+//! The delivery state machine of one share partition, which runs on the partition's leader (ADR 0031).
 //!
 //! ```text
 //!                  acquire            accept, gap
@@ -8,12 +8,17 @@
 //!        └───── Waiting ◄─────┘ release, expired lock, closed session
 //! ```
 //!
-//! Locks are not stored. Each other change takes effect in two steps. The record changes at once, so that its
-//! holder cannot change it again. The consequences wait until the change is stored: a new delivery, a dead
-//! letter, the next record of the key, a higher start offset. A failed write undoes nothing, and is repeated.
+//! `Held` is Kafka's Acquired state, and `Finished` covers Acknowledged and Archived. In `Waiting`, a record
+//! waits for its retry backoff. A record is *open* from the time it enters the in-flight window until it is
+//! finished and the share coordinator has persisted that.
 //!
-//! After each call, a driver looks at [`SharePartition::take_write`], [`SharePartition::dead_letters`] and
-//! [`SharePartition::deadline`].
+//! Acquisition locks are not persisted. Every other change takes effect in two steps. The record's state
+//! changes immediately, so that the member that held it cannot change it again. The consequences (a
+//! redelivery, a dead letter, the delivery of the next record with the same key, a higher start offset) wait
+//! until the change is persisted. A failed write is therefore never rolled back, only retried.
+//!
+//! After each call, the driver checks [`SharePartition::take_write`], [`SharePartition::dead_letters`] and
+//! [`SharePartition::deadline`] for work.
 
 mod acknowledge;
 mod acquire;
@@ -43,10 +48,10 @@ use ottla_share_state::{RecordState, StoredState, UNKNOWN_START};
 
 use crate::DeliverySettings;
 
-/// Maximum number of records that a batch can bring into work. The rest of a larger batch follows later.
+/// Maximum number of records that one batch can make active. The remainder of a larger batch is opened later.
 pub const MAX_OPEN: i64 = 20_000;
 
-/// One partition as one group sees it.
+/// The delivery state of one topic partition for one share group.
 #[derive(Clone, Debug)]
 pub struct SharePartition {
     settings: Arc<DeliverySettings>,
@@ -56,38 +61,40 @@ pub struct SharePartition {
     /// The partition's leader epoch. The epoch can grow while this broker stays the leader.
     latest_epoch: LeaderEpoch,
     records: Records,
-    /// Exists while the group orders keys.
+    /// Present while the group has per-key ordering enabled.
     keys: Option<Keys>,
     /// The start offset that the share coordinator has confirmed.
     stored_start: Offset,
-    /// The highest start offset that the share coordinator can have from this leader.
+    /// The highest start offset that this leader has sent, and that the share coordinator may therefore have.
     sent_start: Offset,
-    /// True if the last write had finished records beyond its start offset.
+    /// True if the last write that was sent reported finished records beyond its start offset.
     has_sent_finished: bool,
     /// The same for the last confirmed write.
     has_stored_finished: bool,
     /// True if some records have [`Storage::Changed`].
     has_changes: bool,
-    /// The start offset of the write that is on its way.
+    /// The start offset of the write in flight.
     writing: Option<Offset>,
-    /// No lock and no wait ends before this time.
+    /// No lock expires and no backoff ends before this time.
     deadline: Option<Millis>,
-    /// The latest records that came near the delivery limit together. Fetches get a share of them.
+    /// The latest range of records that approached the delivery limit together. Each fetch gets only a
+    /// fraction of it, in order to isolate a poison record.
     suspected: Range<Offset>,
-    /// No record from this offset on has lost its holder without an answer. Loaded records may have.
+    /// End of the records that were taken back without an acknowledgement, because a lock expired or a
+    /// session closed. All loaded records count as such, because their history is unknown.
     unanswered_end: Offset,
     /// False while the broker has no memory for more waiting records.
     has_memory: bool,
 }
 
-/// Numbers about a share partition, for metrics.
+/// Offsets and record counts of a share partition, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Numbers {
     /// The first record that is not finished.
     pub start: Offset,
     /// No record from this offset on was delivered.
     pub end: Offset,
-    /// Records between these two that are not finished.
+    /// Records between `start` and `end` that are not finished.
     pub open: i64,
     /// Open records that were delivered at least once.
     pub delivered: i64,
@@ -95,15 +102,15 @@ pub struct Numbers {
     pub waiting: i64,
     /// Open records that wait only for an earlier record of their key.
     pub blocked: i64,
-    /// Records that wait for their dead letter.
+    /// Records whose dead letters are not written yet.
     pub archiving: i64,
-    /// Ranges of records with the same state.
+    /// Number of ranges of adjacent records with the same state.
     pub ranges: usize,
 }
 
 impl SharePartition {
-    /// Continues from the stored state. `reset` is the start offset if the state has none. Deliveries then
-    /// wait until it is stored, because the next leader would choose another one.
+    /// Resumes from the persisted state. If that has no start offset, `reset` is used, and nothing is
+    /// delivered until it is persisted, because otherwise the next leader could choose a different one.
     #[must_use]
     pub fn load(
         stored: &StoredState,
@@ -154,7 +161,7 @@ impl SharePartition {
         &self.settings
     }
 
-    /// Follows a change of the group's settings. Running locks and waits keep their end.
+    /// Applies new group settings. Existing locks and backoffs keep their deadlines.
     pub fn configure(&mut self, settings: Arc<DeliverySettings>) {
         if settings.orders_keys != self.keys.is_some() {
             self.keys = settings.orders_keys.then(Keys::default);
@@ -169,15 +176,16 @@ impl SharePartition {
         self.stored_start
     }
 
-    /// Finishes the records that retention has deleted. Held records stay with their holder, and pending dead
-    /// letters are still written.
+    /// Finishes the records that retention has deleted. Acquired records stay with their member, and pending
+    /// dead letters are still written.
     pub fn follow_log_start(&mut self, log_start: Offset) {
         if log_start > self.records.start() {
             self.skip(self.records.start()..log_start);
         }
     }
 
-    /// True if dropping this value loses nothing: no lock, wait, dead letter or change that is not stored.
+    /// True if this value can be dropped without loss, because it has no lock, backoff, pending dead letter
+    /// or unpersisted change.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let is_at_rest = |entry: &Entry| matches!(entry.state, State::Available | State::Finished(_));
@@ -187,14 +195,14 @@ impl SharePartition {
             && self.records.active().all(|(_, entry)| is_at_rest(entry))
     }
 
-    /// Returns numbers for metrics.
+    /// Returns the offsets and record counts, for metrics.
     #[must_use]
     pub fn numbers(&self) -> Numbers {
         self.records.numbers()
     }
 
-    /// Finishes the unheld records in a range that has nothing to deliver. This needs no write, because the
-    /// next leader finds the same in the log.
+    /// Finishes the records that no member holds in a range of the log that has nothing to deliver. This does
+    /// not need to be persisted, because the next leader reaches the same conclusion from the log.
     fn skip(&mut self, offsets: Range<Offset>) {
         if offsets.start <= self.records.end() {
             self.records.extend_to(offsets.end);
@@ -206,7 +214,8 @@ impl SharePartition {
         self.after_finishing(&skipped);
     }
 
-    /// Draws the consequences of records that are finished for good.
+    /// Unblocks the next record of each key and advances the start offset, after records are durably
+    /// finished.
     fn after_finishing(&mut self, finished: &[Range<Offset>]) {
         if let Some(keys) = &mut self.keys {
             for next in finished.iter().flat_map(|offsets| keys.remove(offsets.clone())) {

@@ -1,7 +1,8 @@
 //! Share sessions: the partitions that each consumer fetches from this broker.
 //!
-//! A session belongs to a member of a group, and ends with its connection. Epoch 0 opens it, and -1 closes
-//! it. ShareFetch and ShareAcknowledge count on the same epoch. A refused request changes nothing.
+//! A session belongs to one member of a group, and ends when its connection closes. Epoch 0 opens it, and -1
+//! closes it. ShareFetch and ShareAcknowledge increment the same epoch. A rejected request leaves the session
+//! unchanged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,7 @@ pub const OPEN: i32 = 0;
 /// The epoch of a request that closes a session.
 pub const CLOSE: i32 = -1;
 
-/// Maximum number of partitions of one session. Each small request looks at all of them.
+/// Maximum number of partitions in one session. Even a small request has to visit all of them.
 const SESSION_PARTITIONS: usize = 16_384;
 /// Estimated memory for one partition of a session, in bytes.
 pub const PARTITION_BYTES: usize = 128;
@@ -36,9 +37,9 @@ pub struct SessionFetch<'a> {
     pub connection: u64,
     /// The request's epoch.
     pub epoch: i32,
-    /// Partitions that join the session, also if the request only acknowledges their records.
+    /// Partitions to add to the session, including those for which the request only has acknowledgements.
     pub listed: &'a BTreeSet<TopicPartitionId>,
-    /// Partitions that leave the session.
+    /// Partitions to remove from the session.
     pub forgotten: &'a BTreeSet<TopicPartitionId>,
 }
 
@@ -53,7 +54,7 @@ pub struct Selection {
     pub request: u64,
 }
 
-/// Numbers of sessions, for metrics.
+/// Session counts, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SessionCounts {
     /// Open sessions.
@@ -174,7 +175,7 @@ impl Sessions {
         members
     }
 
-    /// Returns numbers for metrics.
+    /// Returns the session counts, for metrics.
     #[must_use]
     pub fn counts(&self) -> SessionCounts {
         SessionCounts { sessions: self.sessions.len(), partitions: self.partitions }

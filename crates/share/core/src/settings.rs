@@ -10,7 +10,7 @@ const DEAD_LETTERS_LEVEL: i16 = 2;
 /// Default of `share.release.backoff.ms`.
 const DEFAULT_BACKOFF_MS: i32 = 2_000;
 
-/// Settings for the deliveries of one group. Each field names its group config.
+/// The delivery settings of one group. The comment on each field names its group config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliverySettings {
     /// `share.auto.offset.reset`.
@@ -48,7 +48,7 @@ pub enum OffsetReset {
     ByDuration(i64),
 }
 
-/// The wait before a record is delivered again.
+/// The backoff before a record is redelivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseDelay {
     /// No wait.
@@ -64,7 +64,7 @@ pub enum ReleaseDelay {
     },
 }
 
-/// The dead letters of a group (KIP-1191).
+/// The dead-letter settings of a group (KIP-1191).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterSettings {
     /// `errors.deadletterqueue.topic.name`.
@@ -74,7 +74,7 @@ pub struct DeadLetterSettings {
 }
 
 impl DeliverySettings {
-    /// Returns the settings of a group. A stored value beyond a limit of the broker becomes that limit.
+    /// Returns the settings of a group. Values outside the broker's limits are clamped to them.
     pub fn of(config: &BrokerConfig, image: &Image, group: &Arc<str>) -> Self {
         let limits = &config.share;
         let own = OwnValues { image, group };
@@ -100,7 +100,7 @@ impl DeliverySettings {
         self.orders_keys || self.backoff != ReleaseDelay::Off
     }
 
-    /// True if any number of records may finish behind an open one.
+    /// True if any number of later records may finish while an earlier one is still open.
     pub(crate) fn passes_open_records(&self) -> bool {
         self.counts_open_records || self.lets_records_wait()
     }
@@ -117,7 +117,7 @@ impl OwnValues<'_> {
         self.image.configs.group_value(self.group, key)
     }
 
-    /// Returns the empty text if the key is not set.
+    /// Returns an empty string if the config is not set.
     fn text(&self, key: &str) -> String {
         self.image.configs.group_value(self.group, key).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Reads the batches of a log for one fetch, in pieces that grow while more are wanted.
+//! Reads log batches for one fetch. The size of each read doubles as long as the fetch needs more batches.
 
 use std::{
     hash::{DefaultHasher, Hasher},
@@ -12,19 +12,20 @@ use ottla_replica_manager::{LogBatch, ReadAs, Replica};
 use ottla_share_core::{DeliverySettings, delivery::BatchKeys};
 use ottla_types::{ErrorCode, Offset};
 
-/// Sizes in bytes of the first and of the largest piece.
+/// Sizes in bytes of the smallest and the largest read.
 const PIECES: Range<usize> = 4 << 10..1 << 20;
-/// A guess for the size of a record in bytes, from which the first piece follows.
+/// Estimated record size in bytes, from which the size of the first read is computed.
 const RECORD_BYTES: usize = 160;
-/// Maximum bytes of one partition that are read on an async worker. A read may have to verify checksums.
+/// Maximum bytes of one partition that are read without `block_in_place`. A read may have to verify
+/// checksums.
 const LONG_READ: usize = 4 << 20;
-/// Size in bytes of the largest uncompressed batch whose keys a worker reads itself.
+/// Size in bytes of the largest uncompressed batch that is parsed directly on an async worker thread.
 const LONG_BATCH: usize = 64 << 10;
 
-/// Batches that are being decompressed, for their keys, for excerpts or for dead letters.
+/// Runs the decompression of batches, for their keys, for excerpts or for dead letters.
 pub(crate) static DECOMPRESSIONS: Computations = Computations::new();
 
-/// Returns the kind of reader for a group.
+/// Returns the isolation level with which a group reads.
 pub(crate) fn reader(settings: &DeliverySettings) -> ReadAs {
     if settings.reads_committed { ReadAs::Committed } else { ReadAs::Uncommitted }
 }
@@ -35,7 +36,7 @@ pub(crate) struct Batches<'a> {
     piece: vec::IntoIter<LogBatch>,
     next_piece_bytes: usize,
     read_bytes: usize,
-    /// The offsets of the last piece.
+    /// The offsets that the last read returned.
     covered: Option<Range<Offset>>,
 }
 
@@ -53,12 +54,13 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Returns the first batch that ends after `from`. Each call must ask for a later batch.
+    /// Returns the first batch that ends after `from`. Each call must request a later batch than the previous
+    /// one.
     pub(crate) fn next_from(&mut self, from: Offset) -> Result<Option<LogBatch>, ErrorCode> {
         if let Some(batch) = self.piece.find(|batch| batch.header.next_offset() > from) {
             return Ok(Some(batch));
         }
-        // Retries can lie far apart. Growing pieces would read all batches between them.
+        // Records to redeliver can be far apart, and growing reads would load all the batches between them.
         let is_far = self.covered.as_ref().is_some_and(|last| from - last.end > last.end - last.start);
         let bytes = if is_far { PIECES.start } else { self.next_piece_bytes };
         let read = || self.replica.read_batches(from.max(self.replica.view().log_start), bytes, self.reader);
@@ -75,8 +77,9 @@ impl<'a> Batches<'a> {
         Ok(self.piece.next())
     }
 
-    /// Reads the keys of some records. Markers have none. Malformed records have none either: consumers
-    /// cannot read them, so they must be free to reach the delivery limit.
+    /// Reads the keys of the records in `offsets`. Transaction markers have no keys. Malformed records are
+    /// treated as keyless too, because consumers cannot read them and nothing must keep them from reaching
+    /// the delivery limit.
     pub(crate) fn keys(&self, batch: &LogBatch, offsets: Range<Offset>) -> Result<BatchKeys, ErrorCode> {
         let mut keys = BatchKeys { offsets, hashes: Vec::new() };
         if batch.header.is_control() {
@@ -100,7 +103,7 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// Reads a batch into memory, and calls `read`. Leaves the async worker if that may take long.
+/// Loads a batch into memory and calls `read`, without blocking the async runtime if that may take long.
 pub(crate) fn with_records<T>(
     replica: &Replica,
     batch: &LogBatch,

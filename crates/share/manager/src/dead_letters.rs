@@ -1,6 +1,6 @@
-//! Writes dead letters (KIP-1191): one record for each record that a share group has given up.
+//! Writes dead letters (KIP-1191): one for each record that was rejected or has reached the delivery limit.
 //!
-//! A dead letter is written at least once. After a timeout or a change of leader, it can be written again.
+//! Dead letters are written at least once, so a timeout or a leader change can cause duplicates.
 
 mod batch;
 mod target;
@@ -28,13 +28,13 @@ use crate::batches::DECOMPRESSIONS;
 /// Maximum size in bytes of a batch with several dead letters. Further ones wait for the next batch.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
-/// Maximum bytes of the source that are searched for one batch. Later records wait for the next batch.
+/// Maximum bytes of the source log that are scanned for one batch. Later records wait for the next batch.
 const MAX_SEARCHED_BYTES: usize = 4 << 20;
 
 /// Bytes of the source that are read at a time, unless one batch is larger.
 const READ_BYTES: usize = 64 << 10;
 
-/// Upper bound for the bytes of a Produce request beside its batch.
+/// Upper bound for the size in bytes of a Produce request, excluding its batch.
 const REQUEST_OVERHEAD: usize = 1 << 10;
 
 /// Longest wait for records from remote storage. Afterwards the attempt fails.
@@ -57,16 +57,16 @@ impl DeadLetters {
         Self { replicas, controller: OnceLock::new(), producer, clock }
     }
 
-    /// Sets the way to the controller, which creates missing topics. Only the first call has an effect.
+    /// Sets the controller client that is used to create missing topics. Only the first call has an effect.
     pub fn create_topics_with(&self, controller: ActiveController) {
         self.controller.get_or_init(|| controller);
     }
 
-    /// Writes one batch with the first of `letters`, which are sorted and not empty. Returns an offset above
-    /// the first one. All dead letters below that offset are durable.
+    /// Writes one batch with as many of `letters` as fit. `letters` must be sorted and not empty. Returns an
+    /// offset, higher than that of the first letter, below which all dead letters are durable.
     ///
     /// # Errors
-    /// A text for the log, with the remedy. The caller tries again later.
+    /// A message for the broker's log that includes the remedy. The caller retries later.
     pub(crate) async fn write(
         &self,
         source: &Arc<Replica>,
@@ -92,7 +92,7 @@ impl DeadLetters {
             let built = block_in_place(|| fill(LetterBatch::new(sender, letters, limits), source));
             let Some(built) = built.map_err(failed)? else {
                 if !download.until(Instant::now() + DOWNLOAD_TIMEOUT).await {
-                    return Err(failed("remote storage does not send the records. Check the bucket".into()));
+                    return Err(failed("the download from remote storage timed out. Check the bucket".into()));
                 }
                 continue;
             };
@@ -101,7 +101,8 @@ impl DeadLetters {
             }
             let written = self.producer.write(target.id, target.leader, built.bytes.clone()).await;
             let error = written.map_err(|error| failed(error.to_string()))?;
-            // Compression by the leader can enlarge a batch, and the leader can have other defaults.
+            // The leader can still find the batch too large, because its compression can enlarge the batch
+            // and its defaults can differ from this broker's.
             match (error, limits.below(&built)) {
                 (ErrorCode::NONE, _) => return Ok(built.end),
                 (ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE, Some(lower)) => {
@@ -112,7 +113,8 @@ impl DeadLetters {
         }
     }
 
-    /// Finds the target for the source's partition with this index. Creates the topic if that is allowed.
+    /// Finds the dead-letter partition for the source partition `partition`. Creates the topic if it is
+    /// missing and automatic creation is allowed.
     async fn target(&self, topic: &str, partition: i32) -> Result<Target, String> {
         let find = || Target::find(&self.replicas.image(), &self.replicas.config(), topic, partition);
         if let Some(target) = find()? {
@@ -124,7 +126,8 @@ impl DeadLetters {
             controller.ok_or_else(|| format!("the topic does not exist. {}", target::how_to_create()))?;
         let (partitions, replicas) = self.replicas.config().auto_created_counts();
         let created = controller.create_topic(new_topic(topic, partitions, replicas, target::CONFIGS)).await;
-        // Another broker may have created the topic, so the answer only explains a missing topic.
+        // Another broker may have created the topic, so the controller's response only matters if the topic
+        // is still missing.
         find()?.ok_or_else(|| {
             let reason = created.map_or_else(|error| error.to_string(), |_| "it is not visible yet".into());
             format!("the controller has not created the topic ({reason}). {}", target::how_to_create())
@@ -139,8 +142,8 @@ impl DeadLetters {
     }
 }
 
-/// Fills a batch with the records of `source`. Waits for the disk. Returns `None` if the first record is
-/// being downloaded from remote storage.
+/// Fills a batch with the records of `source`. Blocks on disk I/O. Returns `None` if the first record is
+/// still being downloaded from remote storage.
 fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>, String> {
     let unreadable =
         |error: ErrorCode| format!("the records cannot be read ({error}). See this broker's other errors");
@@ -158,7 +161,8 @@ fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>,
         if batches.is_empty() && from < source.view().local_start {
             return Ok((Some(from) != first).then(|| letters.build()));
         } else if batches.is_empty() {
-            // A new leader does not know its high watermark yet. Later offsets were lost, or compacted away.
+            // Either this is a new leader that does not know its high watermark yet, or the remaining records
+            // were lost or compacted away.
             let view = source.view();
             if view.high_watermark < view.epoch_start {
                 return Err(unreadable(ErrorCode::OFFSET_NOT_AVAILABLE));

@@ -35,11 +35,11 @@ use crate::{
     timer::Timer,
 };
 
-/// The parts of the broker that deliveries need.
+/// The broker components that [`Deliveries`] depends on.
 pub struct DeliveryParts {
     /// This broker's replica manager, which also has the newest image and configuration.
     pub replicas: Arc<ReplicaManager>,
-    /// The way to the share coordinators.
+    /// The client for the share coordinators.
     pub state_store: Arc<StateStore>,
     /// The group coordinators, which know the members.
     pub groups: Arc<Coordinators>,
@@ -49,7 +49,7 @@ pub struct DeliveryParts {
     pub peers: PeerOptions,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// Random numbers, which vary the waits before retries.
+    /// Random numbers for the jitter of retry backoffs.
     pub rng: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     /// Runs the tasks.
     pub runtime: Handle,
@@ -58,22 +58,24 @@ pub struct DeliveryParts {
 /// The share partitions of each group.
 pub(crate) type Slots = HashMap<Arc<str>, HashMap<TopicPartitionId, Slot>>;
 
-/// The deliveries of this broker.
+/// Serves the share groups that fetch from this broker.
 pub struct Deliveries {
     pub(crate) parts: DeliveryParts,
     pub(crate) sessions: Mutex<Sessions>,
-    /// Never locked while a queue is.
+    /// Never lock this while holding the lock of a queue.
     pub(crate) slots: RwLock<Slots>,
     pub(crate) turns: Arc<Turns>,
     pub(crate) survey: Survey,
-    /// The limit in bytes for `unpacked`, and the one for `waiting_bytes`.
+    /// Half of the memory pool for queues, in bytes. `unpacked` and `waiting_bytes` each have this limit.
     pub(crate) half_of_memory: usize,
     pub(crate) unpacked: Mutex<Cache>,
     /// The memory of the queues whose records can wait for a retry or for their key.
     pub(crate) waiting_bytes: AtomicUsize,
-    /// The part of it in queues that were loaded beyond their share. They borrow it from unpacked batches.
+    /// The portion of `waiting_bytes` used by queues whose loaded state is larger than they would have been
+    /// allowed to grow. This memory is borrowed from the `unpacked` cache.
     pub(crate) excess_bytes: AtomicUsize,
-    /// The numbers of written dead letters. They outlast a queue that is loaded again.
+    /// The number of dead letters written for each share partition. It is kept here so that it survives a
+    /// reload of the queue.
     pub(crate) letters: Mutex<HashMap<ShareKey, i64>>,
     pub(crate) timer: Timer,
     /// Limits the warnings about groups that fetch without a state.
@@ -162,7 +164,8 @@ impl Deliveries {
         block_in_place_if(members.len() > 1, || members.iter().for_each(|member| self.release_all(member)));
     }
 
-    /// Follows leaders and group configs. Call this after the replicas have applied a new image.
+    /// Applies leadership changes and new group configs. Call this after the replicas have applied a new
+    /// image.
     pub fn follow_metadata(self: &Arc<Self>) {
         self.wake_survey();
         let groups: Vec<Arc<str>> = self.slots.read().keys().cloned().collect();
@@ -172,7 +175,7 @@ impl Deliveries {
         }
     }
 
-    /// Drops all share partitions, and fails the acknowledgements that wait.
+    /// Drops all share partitions, and fails the pending acknowledgements.
     pub fn close(&self) {
         self.turns.close();
         self.survey.stop();
@@ -191,7 +194,7 @@ impl Deliveries {
         self.session_counts().partitions * PARTITION_BYTES
     }
 
-    /// Returns the numbers of sessions.
+    /// Returns the session counts.
     #[must_use]
     pub fn session_counts(&self) -> SessionCounts {
         lock(&self.sessions).counts()
@@ -203,7 +206,8 @@ impl Deliveries {
         self.waiting_bytes.load(Ordering::Relaxed) + lock(&self.unpacked).bytes()
     }
 
-    /// True if waiting records have half of their memory. From then on, a queue may be unable to grow.
+    /// True if waiting records use at least half of their memory limit, beyond which a queue may be unable to
+    /// grow.
     pub(crate) fn is_short_of_memory(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) >= self.half_of_memory / 2
     }
@@ -238,7 +242,7 @@ impl Deliveries {
     }
 }
 
-/// Calls `step` for each queue. Leaves the worker if that takes long.
+/// Calls `step` for each queue, without blocking the async runtime if that takes long.
 fn each(queues: &[Arc<Queue>], step: impl FnMut(&Arc<Queue>)) {
     TimeSlice::begin().for_each(queues, step);
 }

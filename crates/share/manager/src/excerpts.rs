@@ -1,7 +1,9 @@
-//! Builds batches that have only the acquired records, without I/O (ADR 0063).
+//! Builds *excerpts*: batches that contain only the acquired records of a stored batch (ADR 0063).
 //!
-//! A group that lets records wait comes back to a batch many times. An excerpt looks like a compacted batch:
-//! its records keep their offsets and timestamps. It is not compressed, and names no producer.
+//! A group with retry backoff or per-key ordering returns to the same batch many times, and sending the whole
+//! batch each time would waste bandwidth. To a consumer, an excerpt looks like a compacted batch, because its
+//! records keep their offsets and timestamps. It is uncompressed and has no producer id. This module does no
+//! I/O.
 
 mod cache;
 #[cfg(test)]
@@ -14,17 +16,19 @@ use ottla_types::Offset;
 
 pub(crate) use cache::{BatchId, Cache};
 
-/// Size in bytes from which a page takes no further record. An excerpt reads whole pages.
+/// Size in bytes at which a page of an unpacked batch is full. Building an excerpt reads whole pages.
 const PAGE_BYTES: usize = 2 << 10;
-/// Maximum size in bytes of a batch of tiny records, and of each of them on average.
+/// Maximum size in bytes of a tiny batch, and the maximum average size of its records.
 const TINY_BATCH: usize = 1 << 10;
 const TINY_RECORD: usize = 46;
-/// Maximum number of records of a compressed tiny batch. No cache saves it from being unpacked for each one.
+/// Maximum number of records in a compressed tiny batch. Tiny batches are not cached, so such a batch may be
+/// decompressed once for each of its records.
 const TINY_COMPRESSED: usize = 8;
 /// Bytes that a codec adds to records that it cannot compress.
 const FRAME_BYTES: usize = 32;
 
-/// True if the header is a large part of a batch. Such batches are always copied, so that they share one.
+/// True if the header makes up a large part of a batch. Such batches are always turned into excerpts, so that
+/// they can be joined under one header.
 pub(crate) fn is_tiny(header: &BatchHeader) -> bool {
     let records = usize::try_from(header.records_count).unwrap_or(0);
     let frame = match header.compression() {
@@ -35,7 +39,8 @@ pub(crate) fn is_tiny(header: &BatchHeader) -> bool {
     header.size_in_bytes() <= TINY_BATCH.min(BatchHeader::LEN + frame + records * TINY_RECORD)
 }
 
-/// Some records of a batch, as small uncompressed batches. So each record can be found without the others.
+/// A range of a batch's records, split into small uncompressed batches (*pages*), so that one record can be
+/// found without decoding the whole batch.
 #[derive(Debug)]
 pub(crate) struct Unpacked {
     /// The pages have all records with these offsets.
@@ -81,8 +86,8 @@ impl Unpacked {
     }
 }
 
-/// Returns a batch with the `wanted` offsets of the stored batch with this header. `sources` are that batch,
-/// or its pages. `None` if the stored batch is smaller than the excerpt, or malformed.
+/// Returns a batch with the `wanted` offsets of the stored batch that has this header. `sources` is either
+/// that batch or its pages. Returns `None` if the stored batch is malformed or smaller than the excerpt.
 pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<Offset>]) -> Option<Batch> {
     let span = span(wanted)?;
     let next_wanted = |from: Offset| {
@@ -109,7 +114,8 @@ pub(crate) fn excerpt(header: &BatchHeader, sources: &[Batch], wanted: &[Range<O
     fits.then(|| Batch::parse(&excerpt.last_offset(span.end - 1).build(), 0).ok())?
 }
 
-/// Joins consecutive excerpts where one header can describe them. A header is larger than a small record.
+/// Joins consecutive excerpts whose header fields are compatible, because a batch header is larger than a
+/// small record.
 pub(crate) fn join(mut excerpts: &[Batch]) -> Vec<bytes::Bytes> {
     let mut joined = Vec::new();
     while let Some(first) = excerpts.first() {
@@ -149,7 +155,7 @@ fn each_record(batch: &Batch, mut step: impl FnMut(&RecordView<'_>) -> bool) -> 
     Some(())
 }
 
-/// Begins a batch with those fields of `header` that consumers show.
+/// Starts a batch with those fields of `header` that consumers expose to applications.
 fn builder(header: &BatchHeader, base_offset: Offset) -> BatchBuilder {
     let builder = BatchBuilder::new(base_offset).leader_epoch(header.partition_leader_epoch);
     match append_time(header) {

@@ -1,4 +1,4 @@
-//! Acquires records for a ShareFetch request, and waits for them.
+//! Serves a ShareFetch request: acquires records, and long-polls while there are none.
 
 use std::{pin::pin, sync::Arc};
 
@@ -23,15 +23,16 @@ use crate::{
     sending::Outgoing,
 };
 
-/// Maximum number of batches that one attempt looks at.
+/// Work budget of one attempt, as a number of batches. The following constants convert other work into
+/// batches.
 const BATCHES: usize = 4096;
-/// Bytes of batches that count like one more batch if they are read but not sent.
+/// Bytes that count as one batch when they are read but not sent.
 const UNSENT_BYTES: usize = 2 << 10;
-/// Bytes of excerpts that count like one more batch. So a response ends after 1 MiB of copies.
+/// Bytes of excerpts that count as one batch, which limits a response to 1 MiB of copied records.
 const COPIED_BYTES: usize = 256;
-/// Number of keys that count like one more batch.
+/// Number of keys that count as one batch.
 const KEYS: usize = 8;
-/// Maximum number of partitions that a worker looks at itself.
+/// Maximum number of partitions that are processed without `block_in_place`.
 const FEW_PARTITIONS: usize = 512;
 
 /// A ShareFetch request, after its session was updated.
@@ -39,7 +40,7 @@ const FEW_PARTITIONS: usize = 512;
 pub struct Fetch {
     /// The session's owner.
     pub member: Member,
-    /// The number that the session has given to the request.
+    /// The session's id for this request, which is used to detect that a later request has superseded it.
     pub request: u64,
     /// The partitions that exist and that the client may read. Earlier ones are served first.
     pub partitions: Vec<TopicPartitionId>,
@@ -66,7 +67,7 @@ pub struct Delivered {
     pub acquired: Vec<Acquired>,
 }
 
-/// The state of one attempt to acquire records.
+/// The remaining budgets and the results of one attempt to acquire records.
 struct Attempt {
     records: i64,
     bytes: usize,
@@ -76,7 +77,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// Counts work that is worth this number of batches.
+    /// Deducts this number of batches from the work budget.
     fn spend(&mut self, batches: usize) {
         self.batches = self.batches.saturating_sub(batches);
     }
@@ -99,7 +100,7 @@ impl Attempt {
 impl Deliveries {
     /// Acquires records as soon as there are any. Returns the partitions with records or errors.
     ///
-    /// As in Kafka, a lasting error of one partition does not end the wait for the others.
+    /// As in Kafka, a persistent error of one partition does not end the wait for the others.
     ///
     /// # Errors
     /// If the session has ended, or has served a later request. The fetch holds no records then.
@@ -108,7 +109,8 @@ impl Deliveries {
         fetch: &Fetch,
     ) -> Result<Vec<(TopicPartitionId, Delivered)>, ErrorCode> {
         let is_long = fetch.partitions.len() > FEW_PARTITIONS;
-        // The first attempt registers for no wake-up. So a fetch with a backlog pays nothing for waiting.
+        // The first attempt does not register for wakeups, so a fetch that finds records immediately avoids
+        // that cost.
         let mut first_errors = None;
         loop {
             let poll = LongPoll::new(1);
@@ -150,7 +152,8 @@ impl Deliveries {
                 Slot::Loading => is_loading = true,
                 Slot::Failed(_) => {}
                 Slot::Loaded(queue) if queue.watch(changed) => {
-                    // The attempt that follows sees a change that has come meanwhile.
+                    // The result can be ignored, because the following attempt sees any change that has
+                    // already happened.
                     let _ = poll.watch(&queue.replica, &queue.replica.view(), false);
                 }
                 Slot::Loaded(_) => {}
@@ -183,7 +186,8 @@ impl Deliveries {
                 attempt.found.push((*partition, delivered));
             }
         }
-        // The session may have ended meanwhile, and has not released these records.
+        // If the session ended during the attempt, closing it has not released the records that were acquired
+        // afterward.
         let session = if attempt.has_records {
             lock(&self.sessions).check(&fetch.member, fetch.request)
         } else {
@@ -211,7 +215,8 @@ impl Deliveries {
         attempt.records -= count;
         self.counts.acquired.add(count.unsigned_abs());
         queue.replica.count_sent(ReadAs::Uncommitted, records.iter().map(Part::len).sum());
-        // Acquired records must reach the member. The next fetch meets the error again.
+        // Acquired records must reach the member, so the error is left for the next fetch, which will hit it
+        // again.
         let error = match result {
             Err(error) if acquired.is_empty() => error,
             _ => ErrorCode::NONE,
@@ -259,7 +264,8 @@ impl Deliveries {
             }
             attempt.spend(1 + unsent / UNSENT_BYTES);
             if let Some(keys) = offered.keys {
-                // The next attempt reads the other keys of a huge batch, without a wait.
+                // If a huge batch has more keys, use up the budget, so that the next attempt reads them
+                // without waiting.
                 let has_more = keys.offsets.end < offered.offsets.end;
                 attempt.spend(if has_more { BATCHES } else { keys.hashes.len() / KEYS });
             }

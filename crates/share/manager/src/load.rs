@@ -23,9 +23,9 @@ use crate::{Deliveries, queue::Queue};
 use turns::Place;
 pub(crate) use turns::Turns;
 
-/// Time after a failed load in which no other one begins.
+/// Delay before a failed load may be retried.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Time after which a load is repeated that has found no memory.
+/// Delay before a load is retried that failed for lack of memory.
 const MEMORY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of a share partition on this broker.
@@ -82,13 +82,14 @@ impl Deliveries {
         let began = Instant::now();
         let Some((loaded, place)) = place.run(self.load(&key, &replica)).await else { return };
         match loaded {
-            // The queues with the excess cannot grow, so this wait ends as their groups advance.
+            // The queues that hold the borrowed memory cannot grow, so this wait ends as their groups make
+            // progress.
             Ok(core) if core.needs_memory() && !self.reserve_excess(core.memory()) => {
                 drop((core, place));
                 if self.warned.warns(self.parts.clock.ticks()) {
                     tracing::warn!(
-                        "Share group {:?} waits for {} until other queues have fewer waiting records. To avoid \
-                         this, give the broker more memory",
+                        "Share group {:?} cannot load its state for {} until other queues have fewer waiting \
+                         records. To avoid this, give the broker more memory",
                         key.group,
                         replica.name()
                     );
@@ -101,12 +102,13 @@ impl Deliveries {
                 let queue = Queue::new(self.clone(), key.clone(), replica, core);
                 self.set_slot(&key, Slot::Loaded(queue.clone()));
                 self.survey.forget(&key);
-                // An image may have come during the load.
+                // The metadata may have changed during the load.
                 queue.follow_metadata(|| Arc::new(self.settings(&key.group)));
             }
             Err(code) => {
                 self.report(&key, &replica, code);
-                // Java's consumer stops at the errors of coordinators in a fetch. So the fetch only waits.
+                // The Java consumer treats coordinator errors in a fetch response as fatal, so for retriable
+                // errors the fetch just keeps waiting.
                 if !is_retriable(code) {
                     self.set_slot(&key, Slot::Failed(error_for_client(code)));
                     self.turns.changed.notify_waiters();
@@ -118,13 +120,15 @@ impl Deliveries {
         self.turns.changed.notify_waiters();
     }
 
-    /// Counts a loaded state as excess, until its queue knows better. False if there is no room for it.
+    /// Charges a loaded state to `excess_bytes` until its queue updates the amount. Returns false if the
+    /// limit is already exceeded.
     fn reserve_excess(&self, bytes: usize) -> bool {
         let add = |excess| (excess <= self.half_of_memory).then_some(excess + bytes);
         self.excess_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
     }
 
-    /// Logs a failed load. Each client can name a group without state, so there is one warning per minute.
+    /// Logs a failed load. Any client can name a group that has no state, so the warning is limited to one
+    /// per minute.
     fn report(&self, key: &ShareKey, replica: &Replica, code: ErrorCode) {
         tracing::debug!("Cannot load the share partition {key}: {code}");
         self.counts.failed_loads.add(1);
@@ -134,13 +138,13 @@ impl Deliveries {
             let group = &key.group;
             let partition = replica.name();
             tracing::warn!(
-                "Share group {group:?} fetches from {partition}, but has no state for it. If that lasts, stop the \
-                 group and set its offset with kafka-share-groups --reset-offsets"
+                "Share group {group:?} fetches from {partition}, but has no state for it. If this persists, \
+                 stop the group and set its offset with kafka-share-groups --reset-offsets"
             );
         }
     }
 
-    /// Reads the stored state. Creates it again if all replicas of the share coordinator have lost it.
+    /// Reads the persisted state, and reinitializes it if all replicas of the share coordinator have lost it.
     async fn read_state(
         &self,
         key: &ShareKey,
@@ -156,8 +160,9 @@ impl Deliveries {
         let Initialize { state_epoch, start, .. } = Initialize::after_loss(key.clone());
         store.initialize(key, state_epoch, start).await.map_err(|error| error.code)?;
         tracing::warn!(
-            "Share group {:?} has lost its state for {}, and gets all records of that partition again. To skip \
-             them, stop the group and set its offset with kafka-share-groups --reset-offsets",
+            "Share group {:?} has lost its state for {}, so all records of that partition will be \
+             redelivered. To skip them, stop the group and set its offset with kafka-share-groups \
+             --reset-offsets",
             key.group,
             replica.name()
         );
@@ -184,14 +189,15 @@ impl Deliveries {
         Ok(core)
     }
 
-    /// Applies `share.auto.offset.reset`, unless a restore may have lost the group's start.
+    /// Applies `share.auto.offset.reset`. After a restore, which may have lost the group's start offset, the
+    /// group starts at the earliest offset instead.
     fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
         let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);
         let now = self.parts.clock.earliest();
         if restored::starts_unknown_groups_early(self.parts.replicas.image().configs.broker_default(), now) {
             return find(OffsetQuery::Earliest);
         }
-        // Looked up first, so that a record between the two queries is not skipped.
+        // Look this up first, so that a record appended between the two queries is not skipped.
         let latest = find(OffsetQuery::Latest);
         match settings.offset_reset {
             OffsetReset::Latest => latest,

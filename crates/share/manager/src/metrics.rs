@@ -1,4 +1,4 @@
-//! Counters of deliveries, which the exporter shows.
+//! Delivery counters for the metrics exporter.
 
 use ottla_metrics::{Counter, RecentTimes};
 

@@ -1,4 +1,5 @@
-//! One loaded share partition: the core, its lock, and the requests that wait for it.
+//! The driver of one loaded share partition. It holds the state machine under a lock, together with the
+//! fetches and acknowledgements that are waiting for it.
 
 mod tasks;
 
@@ -21,16 +22,17 @@ use crate::{Backlog, Deliveries, Progress};
 /// Time in milliseconds between two checks whether the stored state was replaced or deleted.
 const CHECK_INTERVAL_MS: i64 = 60_000;
 
-/// Reports whether acknowledgements were stored.
+/// A pending result that tells whether acknowledgements were persisted.
 #[derive(Debug)]
 pub struct Stored(oneshot::Receiver<Result<(), ErrorCode>>);
 
 impl Stored {
-    /// Waits until the share coordinator has the acknowledgements.
+    /// Waits until the share coordinator has persisted the acknowledgements.
     ///
     /// # Errors
-    /// `NOT_LEADER_OR_FOLLOWER` if another leader or state has taken over. `COORDINATOR_NOT_AVAILABLE` if the
-    /// write has failed; it is repeated then. In both cases, the records may be delivered again.
+    /// `NOT_LEADER_OR_FOLLOWER` if the leader has changed or the state was replaced.
+    /// `COORDINATOR_NOT_AVAILABLE` if the write failed, in which case it is retried. In both cases, the
+    /// records may be delivered again.
     pub async fn wait(self) -> Result<(), ErrorCode> {
         self.0.await.unwrap_or(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))
     }
@@ -48,7 +50,7 @@ pub(crate) struct Queue {
 
 struct State {
     core: SharePartition,
-    /// The history of the log in the leader epoch of the last write.
+    /// The log's leader epoch history, cached for the leader epoch of the last write.
     history: Option<(LeaderEpoch, LogHistory)>,
     /// Acknowledgements that wait for the next write.
     unwritten: Vec<Confirmation>,
@@ -65,12 +67,13 @@ struct State {
     is_writing_letters: bool,
     /// The start offset and the timestamp of its record.
     oldest: Option<(Offset, i64)>,
-    /// The errors of the last attempts to write.
+    /// The errors of the last attempts to write dead letters and state.
     dead_letter_error: Option<String>,
     write_error: Option<ErrorCode>,
-    /// This queue's part of [`Deliveries::waiting_bytes`].
+    /// This queue's contribution to [`Deliveries::waiting_bytes`].
     bytes: usize,
-    /// The same, as long as the loaded state is larger than this broker would have let it grow.
+    /// Its contribution to `excess_bytes`, as long as the loaded state is larger than this broker would have
+    /// let it grow.
     excess: Option<usize>,
 }
 
@@ -128,19 +131,20 @@ impl Queue {
         Some(result)
     }
 
-    /// Lets a fetch use the core. Returns `None` if the queue delivers nothing now.
+    /// Runs a step of a fetch on the core. Returns `None` if the queue is closed or is checking its state.
     pub(crate) fn deliver<T>(self: &Arc<Self>, step: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         self.change(|state| (!state.is_checking).then(|| step(&mut state.core)))?
     }
 
-    /// Wakes `fetch` when other records become deliverable. Returns true if new records in the log matter.
+    /// Wakes `fetch` when the first deliverable offset changes. Returns true if the fetch should also watch
+    /// the log for new records.
     pub(crate) fn watch(&self, fetch: &Arc<Notify>) -> bool {
         let mut state = lock(&self.state);
         let Some(state) = state.as_mut() else {
             fetch.notify_one();
             return false;
         };
-        // Finished fetches stay in the list until it would grow.
+        // Finished fetches are only removed when the list would have to reallocate.
         if state.fetches.len() == state.fetches.capacity() {
             state.fetches.retain(|fetch| fetch.strong_count() > 0);
         }
@@ -184,8 +188,9 @@ impl Queue {
         self.change(|state| self.deliveries.with_ctx(|ctx| state.core.release_all(ctx, member)));
     }
 
-    /// Makes sure that no record is delivered from a state that was replaced. An idle queue is loaded again.
-    /// Another one waits until the share coordinator has confirmed its state.
+    /// Ensures that no record is delivered from a state that was replaced. An idle queue is closed, so that
+    /// the next fetch reloads it. A busy queue pauses deliveries until the share coordinator has confirmed
+    /// its state.
     pub(crate) fn check_state(self: &Arc<Self>) {
         let mut guard = lock(&self.state);
         let idle = guard.take_if(|state| state.core.is_idle());
@@ -194,7 +199,8 @@ impl Queue {
         self.change(|state| state.wants_check = true);
     }
 
-    /// Closes the queue if it has memory for waiting records, and the next fetch can load them again.
+    /// Closes the queue if it uses memory for waiting records and is idle, so that the next fetch can reload
+    /// it without loss.
     pub(crate) fn free_memory(&self) {
         let idle = lock(&self.state).take_if(|state| state.bytes > 0 && state.core.is_idle());
         self.forget(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -218,7 +224,7 @@ impl Queue {
         }
     }
 
-    /// Takes new settings, or closes the queue if this broker has lost the partition.
+    /// Applies new group settings, and closes the queue if this broker has lost the leadership.
     pub(crate) fn follow_metadata(self: &Arc<Self>, settings: impl FnOnce() -> Arc<DeliverySettings>) {
         let leader = self.deliveries.leader(self.key.partition).ok();
         let epoch = leader
@@ -233,7 +239,7 @@ impl Queue {
         }
     }
 
-    /// Drops the state. Acknowledgements that are not on their way get `error`.
+    /// Drops the state. Acknowledgements that are not part of the write in flight fail with `error`.
     pub(crate) fn close(&self, error: ErrorCode) {
         let state = lock(&self.state).take();
         self.forget(state, error);
@@ -261,8 +267,8 @@ impl Queue {
         Some(backlog)
     }
 
-    /// Counts the memory of waiting records. A queue may grow while it has less than the free memory. So the
-    /// first queues always leave some for later ones.
+    /// Updates the memory accounting for waiting records. A queue may only grow while it uses less than the
+    /// memory that is still free, so the first queues always leave some for later ones.
     fn count_memory(&self, state: &mut State) {
         let bytes = if state.core.settings().lets_records_wait() { state.core.memory() } else { 0 };
         let before = std::mem::replace(&mut state.bytes, bytes);

@@ -17,9 +17,11 @@ use crate::{
     excerpts::{BatchId, Unpacked, excerpt, is_tiny, join},
 };
 
-/// Maximum bytes of one batch that are unpacked at a time. The rest follows when the group arrives there.
+/// Maximum bytes of one batch that are unpacked at a time. The remainder is unpacked when the group reaches
+/// it.
 const MAX_UNPACKED: usize = 16 << 20;
-/// Bytes of work that the decompression of a tiny batch counts as. So one fetch does about 120 of them.
+/// Cost of decompressing a tiny batch, expressed in bytes of work. It limits one fetch to about 120 such
+/// batches.
 const CODEC_BYTES: usize = 64 << 10;
 
 /// The records of one partition in a response.
@@ -86,7 +88,8 @@ impl Deliveries {
         }
         let BatchHeader { base_offset, crc, partition_leader_epoch: leader_epoch, .. } = *header;
         let count: i64 = acquired.iter().map(|offsets| offsets.end - offsets.start).sum();
-        // Only one fetch can have the first deliveries of most records. That fetch needs no copy.
+        // Send the stored batch if the fetch has acquired most of it. Among first deliveries, that can happen
+        // only once per batch.
         if 2 * count > header.next_offset() - base_offset {
             return None;
         }
@@ -100,7 +103,7 @@ impl Deliveries {
         self.counts.unpacked_batches.add(1);
         let max_bytes = self.half_of_memory.saturating_sub(self.excess_bytes.load(Relaxed));
         let unpack = |batch: &Batch| {
-            // The excerpt's new checksum must not hide damage.
+            // The excerpt gets a new checksum, which must not hide corruption of the stored batch.
             batch.verify_crc().ok()?;
             let unpacked = Unpacked::of(batch, acquired.first()?.start, MAX_UNPACKED.min(max_bytes / 2))?;
             let sources = unpacked.pages_with(acquired).unwrap_or(slice::from_ref(batch));

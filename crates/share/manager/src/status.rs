@@ -20,7 +20,7 @@ pub struct QueueStatus {
     pub key: ShareKey,
     /// Name of the topic.
     pub topic: Arc<str>,
-    /// The reason why the state cannot be read. The backlog is then empty, but unknown.
+    /// The reason why the state cannot be read. If set, the backlog is unknown and `backlog` is empty.
     pub load_error: Option<ErrorCode>,
     /// The records that are not finished.
     pub backlog: Backlog,
@@ -33,7 +33,7 @@ pub struct QueueStatus {
 /// The records of a share partition that are not finished.
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
-    /// The facts that need no look into the log.
+    /// The information that is available without reading the log.
     pub progress: Progress,
     /// Offset of the first such record.
     pub start: Offset,
@@ -41,7 +41,7 @@ pub struct Backlog {
     pub lag: i64,
     /// Age of the first such record, in milliseconds. 0 if there is none.
     pub oldest_ms: i64,
-    /// Offset of the open transaction at which the group has arrived.
+    /// First offset of the open transaction that blocks the group, if there is one.
     pub undecided_from: Option<Offset>,
 }
 
@@ -50,7 +50,7 @@ pub struct Backlog {
 pub struct Progress {
     /// The group's settings.
     pub settings: Arc<DeliverySettings>,
-    /// The numbers of records.
+    /// The offsets and record counts.
     pub numbers: Numbers,
     /// The reasons for slow progress.
     pub obstacles: Obstacles,
@@ -58,7 +58,7 @@ pub struct Progress {
     pub dead_letter_error: Option<String>,
     /// The reason why acknowledgements cannot be stored.
     pub write_error: Option<ErrorCode>,
-    /// The start offset and the timestamp of its record, from the last look into the log.
+    /// The start offset and the timestamp of its record, cached from the last read of the log.
     pub(crate) oldest: Option<(Offset, i64)>,
 }
 

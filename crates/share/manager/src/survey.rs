@@ -1,6 +1,9 @@
-//! Watches the share partitions from which no worker has fetched since this broker leads them (ADR 0063).
+//! Monitors the share partitions that this broker leads but has not loaded (ADR 0063).
 //!
-//! The survey only reads. A load would fix the start of a new group, and would mark its state as used.
+//! A share partition is loaded by its first fetch, so the backlog of a group without consumers would be
+//! missing from the metrics and the console. A background task therefore finds these share partitions through
+//! the group coordinators and reads their persisted state. It loads one only if dead letters are pending,
+//! because a load would set the start offset of a new group and mark its state as used.
 
 mod groups;
 
@@ -26,17 +29,18 @@ use tokio::{
 use crate::{Deliveries, status::Progress};
 use groups::GroupFinder;
 
-/// Time between two rounds. So a reset or a deletion shows after this time.
+/// Time between two rounds, and therefore the time until an offset reset or a deletion becomes visible.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// Shortest time between two rounds. Changes of leaders within that time share a round.
+/// Minimum time between two rounds, so that leader changes in quick succession are handled together.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time until an incomplete round is repeated.
 const BACKOFF: Backoff = Backoff::from_millis(500, 15_000);
-/// Number of share partitions whose state is read at a time. The others follow.
+/// Number of share partitions whose state is read concurrently.
 const AT_ONCE: usize = 64;
-/// Number of known share partitions from which failed loads add no more. Clients can name any group.
+/// Once this many share partitions are tracked, failed loads add no more, because clients can name arbitrary
+/// groups.
 const MAX_FAILURES: usize = 4_096;
-/// Maximum number of stored batches that an async worker counts itself.
+/// Maximum number of state batches that are processed without `block_in_place`.
 const FEW_BATCHES: usize = 1_000;
 
 #[derive(Default)]
@@ -45,19 +49,19 @@ pub(crate) struct Survey {
     /// Signals new metadata, new keys in `doubted`, and a lack of memory.
     pub(crate) changed: Notify,
     pub(crate) found: Mutex<BTreeMap<ShareKey, Result<Progress, ErrorCode>>>,
-    /// Share partitions whose state is read before the next round.
+    /// Share partitions whose state must be read without waiting for the next round.
     doubted: Mutex<BTreeSet<ShareKey>>,
-    /// The leaderships of the last round in which all group coordinators have answered.
+    /// The hash of this broker's leaderships in the last round in which all group coordinators responded.
     complete_for: Mutex<Option<u64>>,
 }
 
 impl Survey {
-    /// Leaves a share partition to its loaded queue.
+    /// Stops monitoring a share partition, for example because it has been loaded.
     pub(crate) fn forget(&self, key: &ShareKey) {
         lock(&self.found).remove(key);
     }
 
-    /// Takes over a share partition whose queue was closed.
+    /// Starts monitoring a share partition whose queue was closed.
     pub(crate) fn take_over(&self, key: &ShareKey) {
         lock(&self.doubted).insert(key.clone());
         self.changed.notify_one();
@@ -76,7 +80,7 @@ impl Survey {
 }
 
 impl Deliveries {
-    /// Tells the survey of new metadata. It starts when the cluster has had its first share group.
+    /// Notifies the monitoring task of new metadata. The task is started once `__share_group_state` exists.
     pub(crate) fn wake_survey(self: &Arc<Self>) {
         if self.parts.replicas.image().topic(SHARE_STATE_TOPIC).is_some() {
             let start = || Task::start_on(&self.parts.runtime, "share-survey", self.clone().run_survey());
@@ -122,8 +126,8 @@ impl Deliveries {
         }
     }
 
-    /// Adds the share partitions that are new or lost, and the known ones if `renews`. Returns false if some
-    /// may be missing.
+    /// Adds the share partitions that have appeared or disappeared to `keys`, and also all known ones if
+    /// `renews` is set. Returns false if some may be missing.
     async fn add_keys(&self, finder: &GroupFinder<'_>, renews: bool, keys: &mut BTreeSet<ShareKey>) -> bool {
         let mut listed = BTreeSet::new();
         let has_all = finder.add_keys(&mut listed).await;
@@ -144,7 +148,7 @@ impl Deliveries {
         self.survey.task.get().is_some() && complete_for != Some(block_in_place(|| self.leaderships()))
     }
 
-    /// Returns a number that changes when this broker wins or loses a partition.
+    /// Returns a hash that changes whenever this broker gains or loses the leadership of a partition.
     fn leaderships(&self) -> u64 {
         let mut all = 0;
         self.parts.replicas.each(|replica| {
@@ -158,7 +162,7 @@ impl Deliveries {
         all
     }
 
-    /// Renews the facts of one share partition. Returns false if that must be repeated soon.
+    /// Refreshes the status of one share partition. Returns false if that must be retried soon.
     async fn look_at(self: &Arc<Self>, key: ShareKey) -> bool {
         let is_wanted = self.leader(key.partition).is_ok() && self.queue(&key.group, key.partition).is_none();
         let found = if is_wanted { self.stored_progress(&key).await.transpose() } else { None };
@@ -170,20 +174,22 @@ impl Deliveries {
         let is_settled = found.is_ok() && !has_letters;
         lock(&self.survey.found).insert(key.clone(), found);
         if has_letters {
-            // Dead letters need no worker, but only a loaded queue writes them.
+            // Dead letters must be written even without consumers, but only a loaded queue writes them.
             self.slot(&key.group, key.partition);
         }
         is_settled
     }
 
-    /// Reads the stored state. `None` if there is none, or if the group has not begun.
+    /// Reads the progress from the persisted state. Returns `None` if there is no state or no start offset
+    /// yet.
     async fn stored_progress(&self, key: &ShareKey) -> Result<Option<Progress>, ErrorCode> {
         let store = &self.parts.state_store;
         let summary = store.summary(key).await.map_err(|error| error.code)?;
         if summary.start == UNKNOWN_START {
             return Ok(None);
         }
-        // A read in the stored leader epoch changes nothing. A reset fences it, but leaves no batches.
+        // A read with the persisted leader epoch has no side effects. It is fenced after an offset reset, but
+        // then the state has no batches and the summary is enough.
         let stored = match store.read(key, summary.leader_epoch.max(0), LogHistory::default()).await {
             Err(error) if error.code == ErrorCode::FENCED_LEADER_EPOCH => {
                 StoredState { state_epoch: summary.state_epoch, start: summary.start, batches: Vec::new() }
@@ -200,7 +206,8 @@ impl Deliveries {
         })
     }
 
-    /// Frees the waiting records of groups without workers. They would keep the memory from working groups.
+    /// Unloads the idle queues of groups without sessions, whose waiting records would otherwise keep memory
+    /// from active groups.
     fn drop_deserted(&self) {
         for queue in self.all_queues() {
             if !lock(&self.sessions).has_group(&queue.key.group) {
@@ -209,7 +216,8 @@ impl Deliveries {
         }
     }
 
-    /// Frees old unpacked batches, and the counts of groups that have left this broker.
+    /// Evicts old unpacked batches, and drops the dead-letter counts of groups that no longer use the topic
+    /// on this broker.
     fn drop_unused(&self) {
         lock(&self.unpacked).shrink(self.parts.clock.ticks(), usize::MAX);
         let of_topic = |key: &ShareKey| (key.group.clone(), key.partition.topic);

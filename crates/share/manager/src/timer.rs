@@ -1,4 +1,4 @@
-//! The deadlines of all queues. A task runs while there are any.
+//! One timer task for the deadlines of all queues. It runs only while there are deadlines.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ struct State {
 }
 
 impl Deliveries {
-    /// Calls `on_deadline` of a queue at the monotonic time `at`, unless an earlier call is planned.
+    /// Calls `on_deadline` of a queue at the monotonic time `at`, unless an earlier call is already
+    /// scheduled.
     pub(crate) fn wake_at(self: &Arc<Self>, key: &ShareKey, at: Millis) {
         let mut state = self.timer.state.lock();
         if state.deadlines.get(key).is_some_and(|planned| planned <= at) {

@@ -1,8 +1,9 @@
-//! Rules of log compaction (`cleanup.policy=compact`): which segments to clean, and which records stay.
+//! The rules of log compaction (`cleanup.policy=compact`): which segments to clean, and which records to
+//! retain.
 //!
-//! A cleaning has two passes. The first pass reads the dirty segments, which were written after the last
-//! cleaning. It notes the last offset of each key in an [`OffsetMap`]. The second pass reads the log from its
-//! start, and removes records whose key has a later record. Offsets never change.
+//! A cleaning has two passes. The first reads the dirty segments, which were written after the last cleaning,
+//! and records the last offset of each key in an [`OffsetMap`]. The second reads the log from its start, and
+//! removes each record whose key has a later record. Offsets never change.
 //!
 //! The rules are those of Kafka's `Cleaner` and `LogCleanerManager` (KIP-58, KIP-354, KIP-534).
 

@@ -12,18 +12,19 @@ pub struct EpochEnd {
 }
 
 impl EpochEnd {
-    /// The answer for an unknown epoch.
+    /// The result for an unknown epoch.
     pub const UNKNOWN: Self = Self { epoch: -1, end_offset: -1 };
 
-    /// Returns this end of `epoch`, if a reader that wants `offset` after that epoch must truncate to it.
+    /// Given that `self` is the end of `epoch` in this log, returns it if a reader whose last epoch is
+    /// `epoch` and whose next offset is `offset` has diverged, and must truncate to it.
     pub fn divergence(self, epoch: LeaderEpoch, offset: Offset) -> Option<Self> {
         (self == Self::UNKNOWN || self.epoch < epoch || self.end_offset < offset).then_some(self)
     }
 }
 
-/// The epochs of a log with their first offsets. Both ascend strictly.
+/// The leader epochs of a log with their start offsets. Both are strictly increasing.
 ///
-/// Storage keeps the same list in `leader-epoch-checkpoint`. The driver keeps both lists equal.
+/// Storage persists the same list in `leader-epoch-checkpoint`, and the driver keeps the two in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
     entries: Vec<(LeaderEpoch, Offset)>,
@@ -59,7 +60,7 @@ impl LeaderEpochs {
         while self.latest().is_some_and(|(_, latest_start)| latest_start >= start) {
             self.entries.pop();
         }
-        // Most logs have one epoch. `push` alone would take memory for four.
+        // Most logs have only one epoch, but the first `push` would allocate space for four.
         if self.entries.capacity() == 0 {
             self.entries.reserve_exact(1);
         }
@@ -90,9 +91,9 @@ impl LeaderEpochs {
         after.checked_sub(1).map(|at| self.entries[at].0)
     }
 
-    /// Returns Kafka's answer to OffsetForLeaderEpoch for a log that ends at `log_end`: the largest epoch
-    /// that is not later than `epoch`, and its end. Returns [`EpochEnd::UNKNOWN`] if `epoch` is newer than
-    /// the latest one.
+    /// Returns the OffsetForLeaderEpoch result for a log that ends at `log_end`, as Kafka does: the largest
+    /// epoch that is not later than `epoch`, and its end offset. Returns [`EpochEnd::UNKNOWN`] if `epoch` is
+    /// newer than the latest one.
     pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> EpochEnd {
         let Some((latest, _)) = self.latest() else { return EpochEnd::UNKNOWN };
         if epoch < 0 || epoch > latest {

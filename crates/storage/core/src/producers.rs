@@ -1,8 +1,9 @@
-//! Idempotent producers of one partition, with their last batches (KIP-98, KIP-185, KIP-360, KIP-890).
+//! The state of a partition's idempotent and transactional producers, like Kafka's `ProducerStateManager`
+//! (KIP-98, KIP-185, KIP-360, KIP-890).
 //!
-//! The table is a function of the log. It is built by passing every batch to [`ProducerTable::record`], from
-//! the log start or from a snapshot on. [`ProducerTable::check`] decides about a batch before it is written,
-//! and changes no state.
+//! The table is derived from the log, by passing every batch to [`ProducerTable::record`], beginning at the
+//! log start or at a snapshot. [`ProducerTable::check`] validates a batch before it is written, without
+//! changing any state.
 
 mod aborted;
 mod control;
@@ -103,19 +104,21 @@ impl From<&BatchHeader> for BatchInfo {
 }
 
 impl BatchInfo {
-    /// Returns the time of the append for a batch that another log has had for an unknown time. As in Kafka,
-    /// that is the batch's timestamp. Otherwise a copy of a log would revive all its past producers.
+    /// Returns the append time to assume for a batch that was first appended to another log, at an unknown
+    /// time. As in Kafka, this is the batch's timestamp (capped at `wall`). With the current time,
+    /// replicating a log would revive all of its expired producers.
     pub fn first_appended(&self, wall: Millis) -> Millis {
         self.max_timestamp.min(wall)
     }
 }
 
-/// Decision about a batch.
+/// The result of validating a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The batch is new: append it.
     Append,
-    /// The producer has sent one of its last five batches again. Answer with the offsets of the first append.
+    /// The batch is a retry of one of the producer's last five batches. Respond with the offsets of the
+    /// original append.
     Duplicate {
         /// Offset of its first record, from the original append.
         base_offset: Offset,
@@ -131,13 +134,12 @@ pub enum Verdict {
 pub struct ProducerTable {
     producers: ProducerMap,
     transactions: Transactions,
-    /// Number of producers after the last search for idle ones.
+    /// Number of producers that were left after the last scan for idle ones.
     searched_len: usize,
 }
 
 impl ProducerTable {
-    /// Returns the producers with open transactions, each with the epoch for a marker that replaces a lost
-    /// one.
+    /// Returns the producers with open transactions, each with the epoch to use for a synthetic abort marker.
     pub fn to_abort(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
         let open = self.iter().filter(|(_, one)| one.transaction_start().is_some());
         open.map(|(id, one)| (id, one.epoch().max(0)))
@@ -183,7 +185,7 @@ impl ProducerTable {
         self.producers.iter()
     }
 
-    /// Decides about a batch that `origin` wants to append at `batch.base_offset`.
+    /// Validates a batch that `origin` wants to append at `batch.base_offset`.
     ///
     /// # Errors
     /// [`ProducerRefusal`] with one of Kafka's error codes:
@@ -225,15 +227,16 @@ impl ProducerTable {
         Ok(Verdict::Append)
     }
 
-    /// Looks in this older table for a batch that the present one has answered with `refusal`.
+    /// Looks for a duplicate of `batch` in this table, which is an older version of the one that rejected the
+    /// batch with `refusal`. Applies only if the batch's sequence is behind the producer's last one.
     pub fn find_behind(&self, batch: &BatchInfo, refusal: ProducerRefusal) -> Option<Verdict> {
         let ProducerRefusal::Gap { sequence, last, .. } = refusal else { return None };
-        // Sequences wrap, so a batch after a real gap can have the numbers of a very old one.
+        // Sequences wrap around, so a batch after a real gap can have the same sequences as a very old batch.
         let is_behind = last.wrapping_sub(sequence) & Sequence::MAX < Sequence::MAX / 2;
         if is_behind { self.get(batch.producer_id)?.find(batch) } else { None }
     }
 
-    /// Sets the state of one producer, without regard to its transactions.
+    /// Sets the state of one producer, without updating the transaction state of the table.
     pub fn insert(&mut self, producer: ProducerId, state: &ProducerState) {
         self.producers.insert(producer, state);
     }
@@ -260,8 +263,9 @@ impl ProducerTable {
         appended: Millis,
     ) -> Option<AbortedTransaction> {
         if let Some(limit) = reset_limit(batch.producer_id, batch.epoch) {
-            // The reserved producer enters the table. Logs rely on an empty table being valid for earlier
-            // offsets too, so it would hide the loss of this marker.
+            // The reserved producer of the reset marker is still added to the table below. Logs assume that
+            // an empty table is also valid for earlier offsets, so an empty table would hide the loss of this
+            // marker.
             self.reset_below(limit);
         }
         let mut known = self.get(batch.producer_id).unwrap_or_else(|| ProducerState::new(batch.epoch));
@@ -320,8 +324,9 @@ impl ProducerTable {
         aborted.shrink_to(2 * aborted.len());
     }
 
-    /// Returns the producers as they were before the batch at `offset`, without transactions. A log whose
-    /// start moves to `offset` stores them, because its remaining batches do not contain these producers.
+    /// Returns the producers as they were before the batch at `offset`, without transactions. When the log
+    /// start moves to `offset`, the log stores this table, because it can no longer be rebuilt from the
+    /// remaining batches.
     pub fn before(&self, offset: Offset) -> Self {
         let mut table = Self::default();
         for (id, known) in self.iter().filter_map(|(id, known)| Some((id, known.before(offset)?))) {
@@ -330,11 +335,12 @@ impl ProducerTable {
         table
     }
 
-    /// Returns the producers [`before`](Self::before) a local log that begins at `offset`, with some open
-    /// transactions: those that are still open, and those of `aborted` whose markers are not before `offset`.
+    /// Returns the producer state at the start of a local log that begins at `offset`. This is the result of
+    /// [`before`](Self::before), plus the transactions that span `offset`: those that are still open, and
+    /// those in `aborted` whose markers are at or after `offset`.
     ///
-    /// Their earlier records stay readable in remote storage. A replay of the local log must know where they
-    /// begin, or consumers would see aborted records.
+    /// The earlier records of these transactions remain readable in remote storage. A replay of the local log
+    /// must know where they begin, because consumers would otherwise see aborted records.
     pub fn at_local_start(&self, offset: Offset, aborted: &[AbortedTransaction]) -> Self {
         let mut table = self.before(offset);
         let open = self.transactions.open.iter().map(|(first, producer)| (*first, *producer));

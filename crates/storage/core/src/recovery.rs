@@ -1,7 +1,7 @@
-//! Recovery of a log after a restart: where it ends, and whether it has lost records (docs/adr/0081).
+//! Decides where a log ends after a restart, and whether it has lost records (docs/adr/0081).
 //!
-//! A crash may take records that were never synced. That is normal, and the log then ends earlier. Missing
-//! records that were synced are a [`Loss`].
+//! A crash may lose records that were never synced. That is expected, and the log simply ends earlier.
+//! Missing records that had been synced are a [`Loss`]. The recovery point separates the two cases.
 
 mod loss;
 mod markers;
@@ -13,48 +13,50 @@ use ottla_types::Offset;
 pub use loss::Loss;
 pub use markers::{LostMarkers, Outcomes, Substitute, Substitutes, filler};
 
-/// Smallest gap that a log cannot avoid. A segment holds offsets up to `i32::MAX` after its base offset, so a
-/// far batch begins a new segment.
+/// Gaps between segments of at least this many offsets are always legitimate. A segment can only hold offsets
+/// up to `i32::MAX` beyond its base offset, so a batch that is too far ahead starts a new segment.
 const FAR: Offset = i32::MAX as Offset / 2;
 
-/// Facts about a log from before the restart.
+/// What was known about a log before the restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     /// Records before this offset were deleted on purpose.
     pub start: Offset,
     /// Recovery point: records before this offset were on disk.
     pub synced: Offset,
-    /// Origin of gaps between segments.
+    /// How to interpret gaps between segments.
     pub gaps: Gaps,
 }
 
-/// Knowledge about the gaps that compaction has left between segments.
+/// What is known about the gaps that compaction has left between segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gaps {
-    /// A checkpoint knows all of them. Another gap behind the recovery point ends the log.
+    /// A checkpoint lists all of them. Any other gap at or after the recovery point is an effect of the
+    /// crash, and the log ends there.
     Known,
-    /// There is no checkpoint. Gaps up to this offset count as normal. Later ones close the log, because
-    /// they might be normal, too.
+    /// There is no checkpoint. Gaps up to this offset count as legitimate. A later gap might be legitimate
+    /// too, so the log is not truncated there, but left unchanged and [closed](Loss::Closed).
     NormalUpTo(Offset),
 }
 
-/// A segment file, as the verification has found it.
+/// The result of verifying a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     /// Base offset.
     pub base: Offset,
-    /// Offset after its last valid batch, or after the gap that a checkpoint knows there.
+    /// Offset after its last valid batch. If the checkpoint lists a gap at that point, the offset after the
+    /// gap.
     pub end: Offset,
     /// True if it has no valid batch.
     pub empty: bool,
-    /// True if other bytes follow the valid batches.
+    /// True if invalid bytes follow the valid batches, as after a torn write.
     pub torn: bool,
 }
 
 /// Result of [`judge`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
-    /// Number of segments that stay, from the oldest on. The others are the remains of a crash.
+    /// Number of segments to keep, starting with the oldest. The others are leftovers of a crash.
     pub keep: usize,
     /// The missing offsets before the first segment.
     pub lost_start: Option<Range<Offset>>,
@@ -62,7 +64,7 @@ pub struct Judgement {
     pub gaps: Vec<Range<Offset>>,
     /// The missing offsets after the last segment.
     pub lost_end: Option<Range<Offset>>,
-    /// The loss, if records are missing that a crash cannot have taken.
+    /// The loss, if records are missing that a crash cannot explain.
     pub loss: Option<Loss>,
 }
 
@@ -72,7 +74,8 @@ impl Judgement {
         self.lost_start.iter().chain(&self.gaps).chain(&self.lost_end)
     }
 
-    /// Returns the loss of the log once its gaps are filled. It then ends at `log_end`.
+    /// Returns the loss that remains after a salvage has filled the gaps. `log_end` is the end of the
+    /// salvaged log.
     pub fn salvaged(&self, earlier: Option<Loss>, log_end: Offset) -> Loss {
         let gap = self.gaps.first().map_or(log_end, |gap| gap.start);
         Loss::salvaged(earlier, self.lost_start.as_ref().map(|lost| lost.start), gap)
@@ -85,7 +88,7 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
     let (mut keep, mut gaps) = usable(expected, segments);
     let has_lost_start = gaps.first().zip(segments.first()).is_some_and(|(gap, first)| gap.end == first.base);
     let lost_start = has_lost_start.then(|| gaps.remove(0));
-    // A log does not end in a gap: it continues after its last record.
+    // A log must not end in a gap, so drop empty segments after one. Appends continue after the last record.
     while gaps.first().is_some_and(|gap| segments[keep - 1].empty && segments[keep - 1].base > gap.start) {
         keep -= 1;
     }
@@ -104,13 +107,14 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
     Judgement { keep, lost_start, gaps, lost_end, loss }
 }
 
-/// Returns the number of segments before the end of the log, and the missing offsets among them.
+/// Returns the number of leading segments that belong to the log, and the ranges of missing offsets among
+/// them.
 fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
     let mut gaps = Vec::new();
     for (place, segment) in segments.iter().enumerate() {
-        // A power cut has restored a file that a truncation had removed.
+        // A power failure has brought back a file that a truncation had removed.
         let overlaps = segment.base < end && segment.torn && segment.empty;
         let missing = end.max(expected.start);
         let is_gap = segment.base > missing && (after_torn || !is_normal(expected, missing, segment.base));

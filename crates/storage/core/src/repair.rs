@@ -1,12 +1,12 @@
 //! The result of repairing a log's corrupt batches with copies from other replicas (docs/adr/0027).
 
-/// Result of copying damaged batches from other replicas, from best to worst.
+/// Result of replacing corrupt batches with copies from other replicas, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Copied {
-    /// All known damage is repaired.
+    /// All known corruption is repaired.
     All,
-    /// Other replicas have the offsets, but other bytes. Compaction causes this.
+    /// Other replicas have these offsets, but with different bytes, as a result of compaction.
     OtherBytes,
-    /// No available replica has a healthy copy of some batches.
+    /// For some batches, no available replica has an intact copy.
     NoCopy,
 }

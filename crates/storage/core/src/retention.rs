@@ -1,11 +1,11 @@
-//! Rules of retention (`cleanup.policy=delete`): which segments at the head of a log are deleted.
+//! The rules of retention (`cleanup.policy=delete`): which of a log's oldest segments to delete.
 //!
 //! Only whole segments are deleted, oldest first. The rules are those of Kafka's
 //! `UnifiedLog.deleteOldSegments`, except for empty segments and logs without records.
 
 use ottla_types::{Millis, Offset};
 
-/// Distance in ms from which a timestamp counts as in the future.
+/// A timestamp counts as being in the future if it is more than this many milliseconds ahead of the clock.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// State of a segment.
@@ -37,7 +37,7 @@ pub struct StoredLog<'a> {
 pub struct RetentionLimits {
     /// `retention.ms`. A segment is deleted when all its records are older.
     pub ms: i64,
-    /// `retention.bytes`. A segment is deleted if the rest of the log still has this size.
+    /// `retention.bytes`. A segment is deleted if the log is still at least this large without it.
     pub bytes: i64,
 }
 
@@ -57,9 +57,9 @@ pub struct Expired {
 }
 
 impl StoredLog<'_> {
-    /// Decides which segments are deleted at time `now`. `None` if all stay.
+    /// Decides which segments to delete at time `now`. Returns `None` if there are none.
     ///
-    /// A timestamp in the future counts as new, so its segment and all later ones stay.
+    /// A timestamp in the future has not expired, so its segment and all later ones are retained.
     pub fn expired(&self, limits: RetentionLimits, now: Millis) -> Option<Expired> {
         let mut gone = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
         if self.log_start == self.log_end && self.deletable(gone).is_some() {
@@ -85,11 +85,12 @@ impl StoredLog<'_> {
         })
     }
 
-    /// Decides which segments of a tiered log leave the disk at time `now` (KIP-405). `limits` are the local
-    /// ones, and both log starts stand for the local one. Only segments that end at or before `copied_end`
-    /// go.
+    /// Decides which segments of a tiered log to delete from the local disk at time `now` (KIP-405). `limits`
+    /// are the local retention limits, and `log_start` means the local log start, both in `self` and in the
+    /// result. Only segments that end at or before `copied_end`, the end of the uploaded data, are deleted.
     ///
-    /// An old active segment is rolled once all others can go, so that it can be copied.
+    /// An expired active segment is rolled once all other segments can be deleted, so that it can be
+    /// uploaded.
     pub fn offloaded(&self, limits: RetentionLimits, now: Millis, copied_end: Offset) -> Option<Expired> {
         let high_watermark = self.high_watermark.min(copied_end.max(self.log_start));
         let copied = Self { high_watermark, ..*self }.expired(limits, now);
@@ -99,8 +100,8 @@ impl StoredLog<'_> {
         (roll || copied.is_some()).then_some(Expired { log_start, roll })
     }
 
-    /// Returns the oldest segment with records after the log start, if only a timestamp in the future lets it
-    /// stay.
+    /// Returns the oldest non-empty segment at or after the log start, if a timestamp in the future prevents
+    /// its time-based deletion.
     pub fn waits_for_future(&self, limits: RetentionLimits, now: Millis) -> Option<&StoredSegment> {
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
         let oldest = self.segments[first..].iter().find(|segment| segment.size > 0)?;
@@ -108,10 +109,11 @@ impl StoredLog<'_> {
         (limits.ms >= 0 && oldest.newest.since(now) > CLOCK_SKEW_MS).then_some(oldest)
     }
 
-    /// Returns the number of the first segment that stays by its age. The search begins at segment `first`.
+    /// Returns the index of the first segment that time-based retention keeps, searching from index `first`.
     ///
-    /// Compaction can leave empty segments, which are as old as their files. They do not keep old records
-    /// behind them. In Kafka they do, so its result depends on whether compaction or retention comes first.
+    /// Compaction can leave empty segments, whose age is that of their files. Here, a recent empty segment
+    /// does not prevent the deletion of expired segments after it. In Kafka it does, so Kafka's result
+    /// depends on whether compaction or retention runs first.
     fn end_of_old(&self, first: usize, is_old: impl Fn(&StoredSegment) -> bool) -> usize {
         let segments = (first..).map_while(|number| Some((number, self.deletable(number)?)));
         let without_new_records = segments.take_while(|(_, segment)| is_old(segment) || segment.size == 0);

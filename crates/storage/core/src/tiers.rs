@@ -1,4 +1,4 @@
-//! A log whose older records are in remote storage (KIP-405).
+//! The state of a tiered log, whose older records are in remote storage (KIP-405).
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{AbortedTransaction, LeaderEpochs, ProducerTable};
 
-/// Offsets and leader epochs of a log. They tell which remote segments have its records.
+/// The offsets and leader epochs of a log, which determine the remote segments that belong to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage {
     /// Leader epochs from the log start on.
@@ -28,7 +28,8 @@ impl Lineage {
     }
 }
 
-/// Facts about the records before a local log. A replica needs them, but does not need the records.
+/// Describes the remote prefix of a log, that is, the records before the local log. A replica needs this
+/// state, but not the records themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RemoteHead {
     /// First readable offset.
@@ -42,25 +43,25 @@ pub struct RemoteHead {
 }
 
 impl RemoteHead {
-    /// Returns the head of a log whose records before `start` are all deleted.
+    /// Returns the empty remote prefix of a log whose records before `start` have all been deleted.
     pub fn empty_at(start: Offset) -> Self {
         Self { log_start: start, local_start: start, ..Self::default() }
     }
 
-    /// True if this head has records.
+    /// True if the remote prefix contains records.
     pub fn has_records(&self) -> bool {
         self.log_start < self.local_start
     }
 }
 
-/// The state of a log at the end of a segment. The segment's copy has it in its indexes.
+/// The state of a log at the end of a segment. It is uploaded with the segment, in its index files.
 #[derive(Clone, Debug)]
 pub struct SegmentEnd {
     /// Leader epochs from the log start to the segment's end.
     pub epochs: LeaderEpochs,
     /// Producers at the segment's end.
     pub producers: ProducerTable,
-    /// Aborted transactions whose markers are in the segment, ordered by them.
+    /// Aborted transactions whose markers are in the segment, ordered by marker offset.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -89,12 +90,12 @@ impl SegmentEnd {
 }
 
 impl ProducerTable {
-    /// Completes the `aborted` transactions of a read that ends at `read_end`, in a copy that ends at
-    /// `copy_end`. This table is the copy's [`SegmentEnd::producers`].
+    /// Adds missing entries to the `aborted` transactions of a read that ends at `read_end`, in a remote
+    /// segment that ends at `copy_end`. This table must be that segment's [`SegmentEnd::producers`].
     ///
-    /// Only stable segments are copied, so each open transaction here was aborted. The copy with its marker
-    /// may not know that, if it comes from a replica that has started over after a deletion. The marker's
-    /// offset is then unknown, and `copy_end` stands for it.
+    /// Only stable segments are uploaded, so every transaction that is open in this table was aborted. The
+    /// remote segment with the marker may not list it, if it was uploaded by a replica that resynced after a
+    /// deletion. The marker's offset is then unknown, and `copy_end` is used instead.
     pub fn complete_aborted(
         &self,
         copy_end: Offset,

@@ -3,7 +3,8 @@
 //! `cargo run --release -p ottla-storage --example append -- [directory [gigabytes [pause]]]`
 //!
 //! `pause` is the number of seconds to wait before each row. After about 20 seconds, many virtual machines
-//! return free memory to their host. Every page then costs a first use again, as it does for a growing log.
+//! return free memory to their host, so that every page incurs the cost of its first use again, as it does
+//! for a growing log.
 
 use std::{path::Path, sync::Arc, time::Duration};
 

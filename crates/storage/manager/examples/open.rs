@@ -1,4 +1,5 @@
-//! Measures how long it takes to open an empty dir, and one with many partitions after a kill.
+//! Measures how long it takes to open an empty log directory, and one with many partitions after the process
+//! was killed.
 //!
 //! `cargo run --release -p ottla-storage --example open -- [directory [partitions]]`
 

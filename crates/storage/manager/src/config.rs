@@ -1,4 +1,4 @@
-//! Settings of a log and of a log dir. The caller has already read and checked the values.
+//! Settings of a log and of a log directory. The caller has already parsed and validated the values.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use ottla_metrics::Timings;
 
 use crate::ReadAhead;
 
-/// One log's settings, named as Kafka's topic configuration.
+/// The settings of one log, named after Kafka's topic configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
     /// `segment.bytes`: a segment is rolled before it would grow beyond this many bytes.
@@ -39,17 +39,17 @@ impl Default for LogConfig {
     }
 }
 
-/// Options for opening a log dir.
+/// Options for opening a log directory.
 #[derive(Clone, Debug)]
 pub struct DirOptions {
-    /// Memory for recently appended batches, in bytes, shared by all logs of the dir. 0 turns the cache off.
+    /// Size of the tail cache in bytes, shared by all logs in the directory. 0 disables the cache.
     pub tail_bytes: usize,
-    /// The budget for reads of backlogs, which all dirs of a process share.
+    /// The memory budget for backlog reads, shared by all log directories of the process.
     pub read_ahead: Arc<ReadAhead>,
     /// Maximum number of open segment files. Beyond it, the least recently used files are closed. The broker
     /// derives this number from the process's limit on open files.
     pub max_open_files: usize,
-    /// `num.recovery.threads.per.data.dir`. With 0, the number of threads follows the number of logs.
+    /// `num.recovery.threads.per.data.dir`. With 0, the number of threads is derived from the number of logs.
     pub recovery_threads: usize,
     /// Counts and times the syncs of logs.
     pub flushes: Arc<Timings>,

@@ -1,4 +1,4 @@
-//! Errors of log dirs, logs and reads.
+//! Errors of log directories, logs and reads.
 
 use std::{
     io,
@@ -7,12 +7,12 @@ use std::{
 
 use ottla_types::Offset;
 
-/// The remedy for a log dir of another version.
+/// The remedy in errors about a log directory that was written by a different version of Ottla.
 const OTHER_VERSION: &str = "start the version that last used the directory, or see docs/formats.md. \
                              The directory was not changed";
 
-/// An error of a log dir or a log. The message names the path and the remedy. The log's owner reacts, usually
-/// by taking the log dir offline.
+/// A storage error in a log directory or a log. The message names the path and the remedy. The owner of the
+/// log must handle it, usually by taking the log directory offline.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
     /// A system call failed.
@@ -25,25 +25,25 @@ pub enum Fault {
         /// The operating system's error.
         source: io::Error,
     },
-    /// Another process holds the lock of the log dir.
+    /// Another process holds the lock of the log directory.
     #[error("log dir {} is in use by another process, which locked its .lock file: stop that process, or set another log.dirs", path.display())]
     Locked {
         /// The directory.
         path: PathBuf,
     },
-    /// The log dir has no `meta.properties`.
+    /// The log directory has no `meta.properties`.
     #[error("log dir {} is not formatted (no meta.properties): run `ottla storage format` on it", path.display())]
     NotFormatted {
         /// The directory.
         path: PathBuf,
     },
-    /// The log dir already has a `meta.properties`.
+    /// The log directory already has a `meta.properties`.
     #[error("log dir {} is already formatted", path.display())]
     AlreadyFormatted {
         /// The directory.
         path: PathBuf,
     },
-    /// A version of Ottla with another format has written the store.
+    /// The index store was written by a version of Ottla that uses a different format.
     #[error("log dir {} has format {found}, but this version of Ottla reads only format {known}: {OTHER_VERSION}", path.display())]
     OtherFormat {
         /// The directory.
@@ -61,12 +61,12 @@ pub enum Fault {
         /// Name of the column family.
         family: String,
     },
-    /// A small file of the log dir has invalid content.
-    #[error("{} is damaged: {what}", path.display())]
+    /// A metadata file in the log directory has invalid content.
+    #[error("{} is corrupt: {what}", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Description of the damage, and the remedy.
+        /// Description of the corruption, and the remedy.
         what: String,
     },
     /// A segment holds bytes that this broker cannot read.
@@ -76,7 +76,7 @@ pub enum Fault {
         path: PathBuf,
         /// Byte position in the segment file.
         position: u64,
-        /// Description of the damage, and the remedy.
+        /// Description of the corruption, and the remedy.
         what: &'static str,
     },
     /// A restored segment file overlaps another file. The log stays closed until the operator removes one.
@@ -120,7 +120,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// True if the error means damage in one place on the disk. Other logs of the log dir may be intact.
+    /// True if the error indicates localized corruption, so that other logs in the log directory may be
+    /// intact.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         const DAMAGED: [rustix::io::Errno; 3] =
@@ -152,8 +153,8 @@ impl Fault {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// True if the process or the machine is out of file descriptors. This is temporary and no failure of the
-    /// disk.
+    /// True if the process or the machine is out of file descriptors. This is transient, and not a disk
+    /// failure.
     #[must_use]
     pub fn is_out_of_descriptors(&self) -> bool {
         const FULL: [rustix::io::Errno; 2] = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE];
@@ -161,8 +162,8 @@ impl Fault {
             if FULL.iter().any(|errno| source.raw_os_error() == Some(errno.raw_os_error())))
     }
 
-    /// True if the disk or a quota is full. This is temporary and no failure of the disk. Returns false for a
-    /// failed sync, because unsynced batches may be lost.
+    /// True if the disk is full or a disk quota is exceeded. This is transient, and not a disk failure.
+    /// Returns false for a failed sync, because unsynced batches may have been lost.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         const FULL: [io::ErrorKind; 2] = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
@@ -175,7 +176,7 @@ impl Fault {
         self.is_out_of_descriptors() || self.is_disk_full()
     }
 
-    /// Ignores a temporary error of a step that is repeated later.
+    /// Ignores a transient error, for a step that will be retried later.
     pub(crate) fn unless_temporary(self) -> Result<(), Self> {
         if self.is_temporary() { Ok(()) } else { Err(self) }
     }
@@ -204,7 +205,7 @@ pub enum ReadError {
         /// Offset of the next record.
         log_end: Offset,
     },
-    /// The disk failed, or the log is damaged.
+    /// The disk failed, or the log is corrupt.
     #[error(transparent)]
     Fault(#[from] Fault),
 }

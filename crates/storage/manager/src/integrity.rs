@@ -5,11 +5,11 @@
 //! can salvage the rest of the log (ADR 0081).
 //!
 //! - `scrub` verifies all segments periodically, bypassing the page cache.
-//! - `repair` overwrites corrupt batches with healthy copies.
+//! - `repair` overwrites corrupt batches with intact copies.
 //! - `unconfirmed` reads such copies from closed logs and `-stray` directories.
 //! - `salvage` replaces lost records with empty batches.
 //! - `lost_markers` decides the transactions whose markers a salvage may have discarded.
-//! - `insert` adds a segment in the place of lost files.
+//! - `insert` writes a new segment in place of lost segment files.
 
 mod insert;
 mod lost_markers;

@@ -5,10 +5,10 @@
 //! owner that writes. Any number of threads read through its [`LogReader`]. All calls are synchronous and may
 //! wait for the disk, so callers choose the thread.
 //!
-//! Segment files are authoritative. RocksDB ([`Store`]) holds only data that can be rebuilt from segments:
-//! indexes, producer snapshots and recovery points. Checkpoints write to RocksDB, appends never do. The log
-//! start offset is an exception, because segments do not contain it. It is synced before the records are
-//! deleted. The note that a log has lost records is the other exception.
+//! Segment files are authoritative. RocksDB ([`Store`]) holds data that can be rebuilt from segments:
+//! indexes, producer snapshots and recovery points. Checkpoints write to RocksDB, but appends never do. Two
+//! kinds of entries cannot be rebuilt, because segments do not contain them: the log start offset, which is
+//! synced before the records below it are deleted, and the entry that says that a log has lost records.
 //!
 //! Each of these modules covers one topic, and imports only from those below it:
 //!

@@ -1,4 +1,4 @@
-//! One partition's log, for its single owner.
+//! The log of one partition, as its single writer uses it.
 //!
 //! [`Log`] is the counterpart of Kafka's `UnifiedLog`. Its owner appends, truncates and deletes, while other
 //! threads read and sync through the [`LogReader`]. Most submodules add the methods for one operation to
@@ -14,7 +14,7 @@
 //! - `epochs` maintains the leader epoch cache.
 //! - `aborted_transactions` stores the index of aborted transactions.
 //! - `checkpoint` writes the state of a log to the store.
-//! - `high_watermarks` keeps the checkpointed high watermarks within their logs.
+//! - `high_watermarks` keeps the checkpointed high watermarks from exceeding the ends of their logs.
 //! - `state` holds the segments and offsets of one log in memory.
 //! - `dir_state` holds the store, the caches and all else that the logs of a directory share.
 //! - `registry` lists the logs of a directory for Kafka's checkpoint files.
@@ -109,7 +109,7 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the part of the log that other threads share: reads and syncs.
+    /// Returns the handle through which other threads read and sync the log.
     #[must_use]
     pub fn reader(&self) -> Arc<LogReader> {
         Arc::clone(&self.reader)
@@ -169,10 +169,9 @@ impl Log {
         }
     }
 
-    /// Stores the owner's snapshot of its producers, which covers every batch before `offset`. The next
-    /// checkpoint writes the snapshot, and the next start passes it to `PartitionLoader::restore`. A new
-    /// snapshot is needed only after batches of producers with ids. Without such batches, the old snapshot
-    /// stays valid.
+    /// Sets the snapshot of the producer state, which covers every batch before `offset`. The next checkpoint
+    /// writes the snapshot, and the next startup passes it to `PartitionLoader::restore`. A snapshot stays
+    /// valid until a batch with a producer id is appended, so a new one is only needed after such batches.
     pub fn set_producer_snapshot(&mut self, offset: Offset, snapshot: Bytes) {
         let mut state = self.reader.state.write();
         let log_end = state.log_end;
@@ -182,8 +181,8 @@ impl Log {
         self.reader.mark_dirty();
     }
 
-    /// Stores a snapshot as [`set_producer_snapshot`](Self::set_producer_snapshot) does, and forgets the
-    /// earlier ones. Earlier snapshots may name aborted transactions whose markers compaction removes.
+    /// Stores a snapshot as [`set_producer_snapshot`](Self::set_producer_snapshot) does, and drops the
+    /// earlier ones, because they may refer to aborted transactions whose markers compaction removes.
     pub fn reset_producer_snapshot(&mut self, snapshot: Bytes) {
         self.set_producer_snapshot(self.log_end(), snapshot);
         self.reader.state.write().snapshots.forget_older();
@@ -224,11 +223,12 @@ impl Log {
         self.flush()?;
         {
             let _checkpoint = shared.checkpointing.lock();
-            // On a full disk, the old checkpoint is better than one without producers.
+            // If the disk is too full for the producer snapshots, keep the old checkpoint, which is better
+            // than a new one without them.
             if shared.has_room_for_producers(self.reader.state.read().snapshots.unstored_bytes()) {
                 checkpoint::store_one(&self.reader, false, false)?;
             }
-            // There is no later checkpoint of this log.
+            // Write the leader epochs now, because this log will get no further checkpoint.
             checkpoint::write_epochs(&self.reader)?;
         }
         checkpoint::leave_kafka_snapshot(&self.reader)?;

@@ -130,7 +130,7 @@ impl LogDir {
         &self.shared.write_behind
     }
 
-    /// Returns the background work on the directory's disk.
+    /// Returns the throttle for background I/O on the directory's disk.
     #[must_use]
     pub fn background(&self) -> &Background {
         &self.shared.background
@@ -144,8 +144,8 @@ impl LogDir {
         space(self.path())
     }
 
-    /// Writes and syncs one byte. The call takes as long as the disk hangs. Errors show in other operations,
-    /// too.
+    /// Writes and syncs one byte to detect a hung disk: the call blocks for as long as the disk hangs. Errors
+    /// are ignored, because other operations report them too.
     pub fn probe(&self) {
         self.shared.witness.probe();
     }
@@ -176,7 +176,7 @@ impl LogDir {
         self.shared.previous_broker_epoch
     }
 
-    /// Returns the number of threads on which a job for many logs may wait for the disk. See
+    /// Returns the number of threads that a job over many logs may use for blocking disk I/O. See
     /// [`in_parallel`](crate::in_parallel).
     #[must_use]
     pub fn max_threads(&self) -> usize {
@@ -189,7 +189,7 @@ impl LogDir {
         &self.shared.clock
     }
 
-    /// Sets the number of threads for [`load`](Self::load). With 0, it follows the number of logs.
+    /// Sets the number of threads for [`load`](Self::load). With 0, it is derived from the number of logs.
     pub fn set_recovery_threads(&self, threads: usize) {
         self.shared.recovery_threads.store(threads, Ordering::Relaxed);
     }
@@ -199,7 +199,7 @@ impl LogDir {
     /// creation, are removed. Files and other directories are ignored, such as those that end in `-stray`.
     ///
     /// # Errors
-    /// The first [`Fault`]. The log dir cannot be used afterwards.
+    /// The first [`Fault`]. The log directory cannot be used afterwards.
     pub fn load(&self, loader: &dyn Loader) -> Result<LoadReport, Fault> {
         let mut places = Vec::new();
         let path = &self.shared.path;
@@ -233,13 +233,14 @@ impl LogDir {
         let threads = self.shared.recovery_threads.load(Ordering::Relaxed);
         let report = load::load_all(&self.shared, &places, loader, threads)?;
         self.shared.witness.verified();
-        // An emptied directory looks like an interrupted creation, and is removed.
+        // A directory whose files were deleted looks like an interrupted creation and has been removed, so
+        // its log counts as missing.
         let is_loaded =
             |place: &&Place| self.shared.is_known(&place.partition) || place.path(&self.shared).exists();
         let present = places.iter().filter(is_loaded).map(|place| &place.partition).collect();
         loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
         if !self.shared.start.ours() {
-            // Without checkpoints, the next start could not tell the gaps of compaction from lost records.
+            // Without checkpoints, the next startup could not tell gaps left by compaction from lost records.
             self.checkpoint().map(drop).or_else(Fault::unless_temporary)?;
         }
         self.write_cleaned_offsets()?;
@@ -247,8 +248,7 @@ impl LogDir {
         Ok(report)
     }
 
-    /// Removes second copies of a partition. The store has one set of entries per partition, so it can serve
-    /// only one copy.
+    /// Removes additional copies of a partition, because the store has only one set of entries per partition.
     fn drop_second_copies(&self, places: &mut Vec<Place>) -> Result<(), Fault> {
         places.sort_by(|a, b| (&a.partition, &a.future).cmp(&(&b.partition, &b.future)));
         let mut kept: Vec<Place> = Vec::with_capacity(places.len());
@@ -283,8 +283,8 @@ impl LogDir {
         self.shared.tail.used()
     }
 
-    /// Restores the marker of the last clean shutdown. Call this if the broker does not start after all, and
-    /// has loaded no partition yet. Otherwise the next start would run a recovery.
+    /// Restores the marker of the last clean shutdown. Call this if startup is aborted before any partition
+    /// is loaded, because the next startup would otherwise run a recovery.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
@@ -298,8 +298,8 @@ impl LogDir {
         }
     }
 
-    /// Syncs all open logs. They share their waits for the disk. Call it before many logs are closed, because
-    /// [`Log::close`](crate::Log::close) syncs each log by itself.
+    /// Syncs all open logs in parallel. Call it before closing many logs, because
+    /// [`Log::close`](crate::Log::close) would sync them one at a time.
     ///
     /// # Errors
     /// The first [`Fault`]. The other logs are still synced.
@@ -319,7 +319,7 @@ impl LogDir {
     /// every log; open logs are synced here. The directory stays locked until the last clone is dropped.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails. The next start then runs a recovery.
+    /// [`Fault`] if the disk or the store fails. The next startup then runs a recovery.
     pub fn close(self, broker_epoch: i64) -> Result<(), Fault> {
         self.make_room_for_stop()?;
         self.sync_logs()?;
@@ -329,14 +329,15 @@ impl LogDir {
         self.shared.deleter.finish();
         clean_shutdown::end(&self.shared.path, &self.shared.store, broker_epoch)?;
         self.shared.store.quiesce();
-        // Other programs may fill the disk before the next start. The stop is clean without the reserve, too.
+        // Reserve the space again, because other programs may fill the disk before the next startup. The
+        // shutdown is clean even if this fails.
         drop(self.allocate_reserve());
         Ok(())
     }
 }
 
-/// True for directories and for links to them. A link to nowhere counts, too: its log may be on a disk that
-/// is not mounted, and must not be replaced by an empty one.
+/// True for directories and for symbolic links to them. A dangling link also counts, because its log may be
+/// on a disk that is not mounted, and must not be replaced by an empty one.
 fn is_dir(entry: &fs::DirEntry) -> bool {
     match entry.file_type() {
         Ok(kind) if kind.is_symlink() => !fs::metadata(entry.path()).is_ok_and(|target| !target.is_dir()),

@@ -1,14 +1,14 @@
-//! Names of files and directories, as Kafka has them, and keys in the store.
+//! Names of files and directories, which follow Kafka's conventions, and the keys of the RocksDB store.
 
 use ottla_types::{Offset, TopicPartition, is_topic_name};
 
 /// Kafka's marker file of a clean shutdown.
 pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// Directory of the store, named like an unused partition of the metadata topic. A Kafka broker may use the
-/// log dir later. Kafka refuses to start if a directory is not named like a partition. Kafka also opens all
-/// partitions except those of the metadata topic.
+/// Directory of the store, named like an unused partition of the metadata topic so that a Kafka broker can
+/// use the log directory later. Kafka refuses to start if a directory is not named like a partition, and it
+/// opens all partitions except those of the metadata topic.
 pub(crate) const STORE: &str = "__cluster_metadata-2147483647";
-/// New name for a damaged store. Kafka does not load directories that end in `-stray`.
+/// New name for a corrupt store. Kafka does not load directories that end in `-stray`.
 pub(crate) fn damaged_store(wall: i64) -> String {
     format!("{STORE}.damaged-{wall}-stray")
 }
@@ -41,7 +41,7 @@ pub(crate) fn parse_partition(name: &str) -> Option<TopicPartition> {
     Some(TopicPartition::new(topic, partition.parse().ok()?))
 }
 
-/// Ending of the directories of removed logs.
+/// Suffix of the directories of removed logs.
 pub(crate) const DELETED: &str = "-delete";
 
 /// Reason to rename the directory of a log.
@@ -54,7 +54,7 @@ pub(crate) enum Aside {
 }
 
 /// Returns Kafka's name for the directory of a future log: a copy that will replace the partition's log in
-/// another log dir.
+/// another log directory.
 pub(crate) fn future(partition: &TopicPartition, unique: u128) -> String {
     format!("{partition}.{unique:032x}-future")
 }
@@ -85,8 +85,8 @@ fn parse_renamed(name: &str, ending: &str) -> Option<TopicPartition> {
     parse_partition(partition).filter(|parsed| parsed.to_string() == partition)
 }
 
-/// Returns the new name of a directory that is no longer a log, with Kafka's endings. Names have at most 255
-/// bytes, so a long topic name is shortened.
+/// Returns the new name of a directory that is no longer a log, with one of Kafka's suffixes. A long topic
+/// name is shortened, because file names have at most 255 bytes.
 pub(crate) fn aside(partition: &TopicPartition, unique: u128, why: Aside) -> String {
     let ending = match why {
         Aside::Delete => DELETED,
@@ -103,7 +103,7 @@ pub(crate) fn kafka_snapshot(offset: Offset) -> String {
     format!("{offset:020}.snapshot")
 }
 
-/// Key of the record about the log dir itself.
+/// Key of the entry about the log directory itself, which records whether it was shut down cleanly.
 pub(crate) const DIR_KEY: &[u8] = b"d";
 
 /// Key of the scrub's progress.
@@ -133,7 +133,7 @@ pub(crate) const CHECKPOINTS: std::ops::Range<&[u8]> = b"c"..b"d";
 /// Range of the keys of all losses.
 pub(crate) const LOSSES: std::ops::Range<&[u8]> = b"x"..b"y";
 
-/// Key of the note that a log has lost records.
+/// Key of the entry that records that a log has lost records.
 pub(crate) fn loss_key(partition: &TopicPartition) -> Vec<u8> {
     key(b'x', partition, &[])
 }

@@ -1,14 +1,16 @@
-//! The small RocksDB database of a log dir. It holds data that can be rebuilt from segments, and raft's log.
+//! The small RocksDB database of a log directory. It holds data that can be rebuilt from segments, and the
+//! Raft log.
 //!
-//! RocksDB is tuned for little memory and a quick start. Memtables have 2 MiB, and there is one background
-//! thread, no statistics and no info log. Writes go through RocksDB's write-ahead log, so they survive a kill
-//! of the process. [`Changes::commit_synced`] makes them survive a power cut, too.
+//! RocksDB is tuned for low memory use and fast startup: memtables have 2 MiB, and there is one background
+//! thread, no statistics and no info log. Writes go through RocksDB's write-ahead log, so they survive a
+//! process crash. [`Changes::commit_synced`] makes them survive a power failure, too.
 //!
-//! Opening writes the write-ahead log's contents to a table, and syncs it. RocksDB would never sync the log
-//! of an earlier run. After a kill or a failed sync, its end may be in the page cache only.
+//! Opening the store flushes the contents of the write-ahead log to a synced table. This is needed because
+//! RocksDB never syncs the write-ahead log of an earlier run, whose end may exist only in the page cache
+//! after a crash or a failed sync.
 //!
-//! After a write to a full disk, RocksDB refuses all writes until it is opened again. The next commit that
-//! finds enough space opens RocksDB again.
+//! After a write fails on a full disk, RocksDB refuses all writes until it is reopened, so the next commit
+//! that finds enough free space reopens it.
 //!
 //! The submodules handle the life cycle of the store and the encoding of its values:
 //!
@@ -48,7 +50,8 @@ pub(crate) mod corruption;
 mod failure;
 pub(crate) mod format;
 
-/// Marker file in the directory of a store with unreadable data. The next start replaces the store.
+/// Marker file in the directory of a store with unreadable data. Such a store is replaced at the next
+/// startup.
 pub(crate) const MARK: &str = "DAMAGED";
 
 /// Size of the block cache that a store's column families share, in bytes.
@@ -59,7 +62,8 @@ const MEMTABLE: usize = 2 << 20;
 /// Minimum free disk space for opening RocksDB again, in bytes.
 const ROOM_TO_OPEN: u64 = 2 * MEMTABLE as u64;
 
-/// Bytes of indexes that [`Store::verify`] reads. Damage beyond them is found when they are needed.
+/// Number of index bytes that [`Store::verify`] reads. Corruption in the remaining indexes is found when they
+/// are used.
 const VERIFIED_INDEX_BYTES: usize = 32 << 20;
 
 /// Table format of all stores: the newest one that RocksDB 7 can read. Every build must be able to open the
@@ -83,8 +87,8 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 
 /// An open RocksDB database. Clones share it.
 ///
-/// All methods that can fail return [`Fault::Store`]. If the error means damage, the next start replaces the
-/// store.
+/// All methods that can fail return [`Fault::Store`]. If the error indicates corruption, the store is
+/// replaced at the next startup.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -95,10 +99,11 @@ struct Inner {
     db: RwLock<Option<DB>>,
     /// True if a write failed because the disk was full.
     refuses_writes: AtomicBool,
-    /// The write-ahead logs whose names are synced. `None` after a failed sync. Locked during
+    /// The write-ahead logs whose directory entries are synced. `None` after a failed sync. Locked during
     /// [`Store::sync`].
     synced_logs: Mutex<Option<Vec<PathBuf>>>,
-    /// True if the store was opened on a full disk. Its compactions would fail there, and stop all writes.
+    /// True if the store was opened on a full disk. RocksDB's compactions are then disabled, because they
+    /// would fail and stop all writes.
     is_cramped: AtomicBool,
     path: PathBuf,
     syncs: AtomicUsize,
@@ -177,10 +182,11 @@ impl Store {
         Ok(pair.map(|(key, value)| (key.into_vec(), value.into_vec())))
     }
 
-    /// Syncs all earlier changes, so that they survive a power cut. Other threads can write meanwhile.
+    /// Syncs all earlier changes, so that they survive a power failure. Other threads can write meanwhile.
     ///
-    /// RocksDB has such a call, but Debian's build aborts the process if a write fails beside it. A synced
-    /// write is safe, but blocks all others, so it is only the fallback.
+    /// This syncs the write-ahead log files directly. RocksDB has its own call for that, but Debian's build
+    /// aborts the process if a concurrent write fails. A synced write is safe but blocks all other writes, so
+    /// it is only the fallback.
     pub fn sync(&self) -> Result<(), Fault> {
         let Inner { path, synced_logs, refuses_writes, syncs, .. } = &*self.inner;
         let mut synced_logs = synced_logs.lock();
@@ -193,11 +199,12 @@ impl Store {
         };
         *synced_logs = Some(logs?);
         syncs.fetch_add(1, Ordering::Relaxed);
-        // If one of RocksDB's own syncs has got such a report instead, this write fails.
+        // If Linux reported a failed write-back to one of RocksDB's own syncs instead of ours, this empty
+        // write fails.
         self.changes().commit()
     }
 
-    /// Begins a set of changes. They are written all together or not at all.
+    /// Begins a set of changes that is written atomically.
     #[must_use]
     pub fn changes(&self) -> Changes<'_> {
         Changes { store: self, batch: WriteBatch::default(), incomplete: false }
@@ -227,7 +234,7 @@ impl Store {
         Ok(())
     }
 
-    /// Lets RocksDB compact again, because the disk has room.
+    /// Re-enables RocksDB's compactions once the disk has free space again.
     pub(crate) fn resume_compactions(&self) -> Result<(), Fault> {
         if !self.inner.is_cramped.swap(false, Ordering::Relaxed) {
             return Ok(());
@@ -292,7 +299,7 @@ impl Store {
                 return self.disk_full();
             }
             StoreFailure::Corrupt => {
-                // If even this write fails, the next start detects the damage by itself.
+                // If even this write fails, the next startup detects the corruption by itself.
                 let _ = std::fs::write(self.inner.path.join(MARK), b"");
             }
             StoreFailure::Temporary => {}
@@ -323,7 +330,8 @@ fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB,
         options = options.get_options_from_string("allow_fallocate=false")?;
     }
     match open(&options) {
-        // The tables do not fit. The node must start anyway, because only then can it delete records.
+        // There is no space to flush the write-ahead log to tables. The node must start anyway, because only
+        // then can it delete records.
         Err(error)
             if StoreFailure::of(&error) == StoreFailure::DiskFull
                 && rewrite_write_ahead_logs(path).is_ok() =>
@@ -342,7 +350,7 @@ fn write_ahead_logs(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Syncs the write-ahead logs, and their names unless they are `known`. Returns the logs.
+/// Syncs the write-ahead logs, and also the directory unless all of them are `known`. Returns their paths.
 fn sync_write_ahead_logs(path: &Path, known: &[PathBuf]) -> Result<Vec<PathBuf>, Fault> {
     let logs = write_ahead_logs(path).map_err(Fault::io("list", path))?;
     // RocksDB deletes a log only after it has synced the tables with its contents.
@@ -353,7 +361,8 @@ fn sync_write_ahead_logs(path: &Path, known: &[PathBuf]) -> Result<Vec<PathBuf>,
     Ok(logs)
 }
 
-/// Writes the logs again in place, and syncs them. A sync alone would skip the pages of a failed sync.
+/// Rewrites the write-ahead logs in place and syncs them. A sync alone would skip the pages of an earlier
+/// failed sync, which Linux treats as clean.
 fn rewrite_write_ahead_logs(path: &Path) -> io::Result<()> {
     for path in write_ahead_logs(path)? {
         let mut file = std::fs::File::options().write(true).open(&path)?;
@@ -414,12 +423,12 @@ impl Changes<'_> {
         self.batch.is_empty()
     }
 
-    /// Writes the changes. They survive a kill of the process.
+    /// Writes the changes. They survive a process crash.
     pub fn commit(self) -> Result<(), Fault> {
         self.commit_with(false)
     }
 
-    /// Writes and syncs the changes. They survive a power cut.
+    /// Writes and syncs the changes. They survive a power failure.
     pub fn commit_synced(self) -> Result<(), Fault> {
         self.commit_with(true)
     }
@@ -490,7 +499,7 @@ fn family_options(cache: &Cache) -> Options {
 mod tests {
     use super::*;
 
-    /// A test cannot cause a power cut, so it uses RocksDB's counter of syncs.
+    /// A test cannot cause a power failure, so it checks RocksDB's sync counter instead.
     #[test]
     fn syncs_only_synced_commits() {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -530,7 +539,8 @@ mod tests {
         assert!(matches!(store.sync(), Err(Fault::Broken { .. })));
     }
 
-    /// A write that the last run did not sync must not depend on that run's log any more.
+    /// After the store is opened, a write that the last run did not sync must no longer depend on that run's
+    /// write-ahead log.
     #[test]
     fn moves_recovered_writes_to_tables_when_opened() {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -543,7 +553,7 @@ mod tests {
         let logs: Vec<_> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
         assert!(!logs.is_empty());
         drop(Store::open(dir.path()).expect("opens again"));
-        // A power cut takes the pages that were never synced.
+        // Simulate a power failure, which loses the pages that were never synced.
         logs.iter().for_each(|log| std::fs::write(log, b"").expect("writes"));
         let store = Store::open(dir.path()).expect("opens after the cut");
         assert_eq!(store.get(Family::Raft, b"h").expect("reads"), Some(b"vote".to_vec()));

@@ -1,5 +1,5 @@
-//! Behaviour without free file descriptors, which says nothing about the disk. These tests need a process of
-//! their own, because the limit applies to the whole process.
+//! Behavior when the process runs out of file descriptors, which must not be treated as a disk failure. These
+//! tests need their own process, because the limit applies to the whole process.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -19,7 +19,7 @@ use support::{TestDir, batch, partition, read_all, topic_id};
 /// Lets one test run at a time.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Holds all file descriptors of the process.
+/// Uses up all free file descriptors of the process.
 struct Full {
     held: Vec<File>,
     limit: Rlimit,
@@ -63,7 +63,7 @@ fn create(files: &TestDir) -> (LogDir, Log) {
     (dir, log)
 }
 
-/// Keeps the log's file open, so that it cannot be closed to make room for another.
+/// Keeps the log's file open, so that it cannot be closed to free a descriptor.
 fn pinned(log: &Log) -> Slice {
     log.reader().read(log.log_start(), 1, Offset::MAX, true).expect("reads")
 }
@@ -103,7 +103,7 @@ fn truncates_completely_or_not_at_all() {
     assert!(is_refused(log.truncate_fully_and_start_at(50)));
     assert_eq!((log.log_end(), size()), (9, whole));
 
-    // Now there is room for the file to cut, but none for the epochs' file.
+    // Now there is a descriptor for the segment to truncate, but none for `leader-epoch-checkpoint`.
     drop(slice);
     full.again();
     log.truncate_to(3).expect("truncates");

@@ -1,4 +1,4 @@
-//! A log dir on a full disk: a small file system in memory, in a mount namespace of its own.
+//! A log directory on a full disk. Each test runs on a small tmpfs in its own mount namespace.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -15,8 +15,8 @@ use support::{TestDir, batch, meta, partition, read_all, simple, topic_id};
 const DISK: &str = "OTTLA_STORAGE_FULL_DISK";
 
 /// Runs one test of this file again, with a disk of `megabytes` MB.
-/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can leave them out without user
-/// namespaces.
+/// The names of the callers end with `_a_small_disk`, so that `scripts/test` can skip them if user namespaces
+/// are unavailable.
 fn on_a_small_disk(test: &str, megabytes: u32) {
     let files = TestDir::new();
     let script = format!("mount -t tmpfs -o size={megabytes}m tmpfs \"$0\" && exec \"$@\"");
@@ -81,7 +81,7 @@ fn child_fills_the_disk() {
     log.append(&[simple(end, 100_000)]).expect("there is room");
     compaction(&log).expect("there is room");
 
-    // A start works, too, even if other files fill the disk meanwhile.
+    // Startup works too, even if other files have filled the disk in the meantime.
     fill(&mut log);
     let end = log.log_end();
     drop((log, dir));
@@ -190,7 +190,8 @@ fn store_syncs_beside_a_write_that_fills_a_small_disk() {
     on_a_small_disk("child_syncs_while_a_write_fails", 24);
 }
 
-/// Runs in the child process. Debian's RocksDB has assertions, which used to end it (OT-7).
+/// Runs in the child process. Debian's RocksDB is built with assertions, which used to abort the process
+/// (OT-7).
 #[test]
 fn child_syncs_while_a_write_fails() {
     let Some(path) = std::env::var_os(DISK) else { return };
@@ -290,7 +291,8 @@ fn child_finds_a_loss_on_a_full_disk() {
     log.append(&(0..10).map(|offset| simple(offset, 1000)).collect::<Vec<_>>()).expect("appends");
     log.close().expect("closes");
     dir.close(7).expect("closes");
-    // A start that finds no checkpoint has no stale one to replace, so it needs no other write.
+    // Without the store, recovery has no stale checkpoint to replace, so storing the loss is the only write
+    // that it needs.
     fs::remove_dir_all(path.join(support::STORE)).expect("removes");
     fs::remove_file(path.join("topic-0/00000000000000000000.log")).expect("removes");
 

@@ -1,4 +1,5 @@
-//! Kills a process that appends with SIGKILL, and checks that everything it reported is there.
+//! Sends SIGKILL to a process while it appends, and checks that every batch that it has reported as appended
+//! survives.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -15,7 +16,8 @@ use ottla_storage::{Collect, DirOptions, LogConfig, LogDir};
 use ottla_types::{Offset, SystemClock};
 use support::{TestDir, partition, read_all, simple, topic_id};
 
-/// Environment variable with the dir to which the child appends. It is absent in an ordinary test run.
+/// Environment variable with the log directory to which the child appends. It is absent in an ordinary test
+/// run.
 const CHILD: &str = "OTTLA_STORAGE_CHILD";
 
 fn config() -> LogConfig {

@@ -1,6 +1,8 @@
-//! Waits until the bucket has a change of ACLs or users (docs/adr/0045).
+//! Waits until a change of ACLs or SCRAM users has reached the backup (docs/adr/0045).
 //!
-//! Another broker may write the metadata. So this node reads the object that a restore would read.
+//! A restore from an older backup would bring revoked access back, so a revocation is only reported as
+//! successful once it is in the bucket. The metadata backup may be written by another broker, so this node
+//! polls the object that a restore would read.
 
 use std::{
     sync::{
@@ -28,12 +30,12 @@ use tokio::{
 
 use crate::contents;
 
-/// Longest wait for the backup. Then the client gets an error, before its usual timeout of 30 s.
+/// Timeout for the backup, chosen so that the client gets an error before its usual request timeout of 30 s.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Pause after the first look at the bucket. Each further pause is longer by this time.
+/// Delay after the first poll of the bucket. Each further delay is longer by this amount.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// ACLs and users, with the offset of the metadata that has them.
+/// The ACLs and users at one metadata offset.
 struct Access {
     offset: Offset,
     security: Arc<Security>,
@@ -44,10 +46,11 @@ impl Access {
         Self { offset: image.position.offset, security: Arc::clone(&image.security) }
     }
 
-    /// True if this stored state is the `wanted` one or a later one. `newest` is this node's offset.
+    /// True if this backed-up state is `wanted` or a later one. `newest` is this node's metadata offset.
     ///
-    /// An equal state up to `changed_after` does not count: a write with a grant may still replace it. An
-    /// offset beyond `newest` proves nothing, because the cluster's metadata may have gone back.
+    /// An equal state at or before `changed_after` does not count, because a pending backup that contains the
+    /// grant may still replace it. An offset beyond `newest` proves nothing, because the cluster's metadata
+    /// may have been rolled back.
     fn includes(&self, wanted: &Self, changed_after: Offset, newest: Offset) -> bool {
         (wanted.offset..=newest).contains(&self.offset)
             || (self.offset > changed_after && admits_the_same(&self.security, &wanted.security))
@@ -59,20 +62,22 @@ pub(crate) fn admits_the_same(one: &Security, other: &Security) -> bool {
     std::ptr::eq(one, other) || (one.acls == other.acls && one.scram == other.scram)
 }
 
-/// Confirms changes of ACLs and users. It makes no request before the first change.
+/// Confirms that changes of ACLs and users are backed up. It does not access the bucket before the first
+/// change.
 pub struct AccessBackup {
     config: Arc<BrokerConfig>,
     image: Arc<ImageCell>,
     controller: Option<ActiveController>,
-    /// The metadata offset before the last change that has waited here. A retry needs it, too.
+    /// The metadata offset just before the last change that waited here. It is kept because a retry of that
+    /// change needs it too.
     changed_after: AtomicI64,
-    /// Lets one change at a time read the bucket. The others profit from its download.
+    /// Lets only one change at a time read the bucket, so that the others can reuse its download.
     reader: Mutex<Option<Reader>>,
 }
 
 impl AccessBackup {
     /// Returns `None` if this node's settings rule out backups. `controller` is `None` for a controller's
-    /// listeners, whose image has each change that they answer.
+    /// listeners, because their image already contains every change that they respond to.
     #[must_use]
     pub fn new(
         config: &Arc<BrokerConfig>,
@@ -94,17 +99,17 @@ impl AccessBackup {
     /// the change. Returns at once if no broker writes the metadata.
     ///
     /// # Errors
-    /// The reason why that is not known after 20 s.
+    /// The reason why the backup could not be confirmed within 20 s.
     pub fn confirm(self: Arc<Self>, before: Arc<Image>) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async move {
             let Some(incarnation) = written_backup(&self.image.get()) else { return Ok(()) };
-            let mut why = "the store or the controller does not answer".to_owned();
+            let mut why = "object storage or the controller is not responding".to_owned();
             let waited = timeout(PATIENCE, self.wait(incarnation, &before, &mut why)).await;
             waited.unwrap_or(Err(why))
         })
     }
 
-    /// Waits without a limit. Keeps the latest obstacle in `why`.
+    /// Waits without a timeout, and keeps the latest reason for the delay in `why`.
     async fn wait(&self, incarnation: TopicId, before: &Image, why: &mut String) -> Result<(), String> {
         if let Some(controller) = &self.controller
             && !controller.catch_up().await
@@ -129,8 +134,8 @@ impl AccessBackup {
     }
 }
 
-/// Returns the id of the backup. `None` before backups begin, and while a broker of Kafka would be the
-/// writer.
+/// Returns the id of the backup. Returns `None` if nobody writes it, because backups have not started yet or
+/// because the broker that would write the metadata runs Apache Kafka.
 fn written_backup(image: &Image) -> Option<TopicId> {
     let catalog = image.topic(REMOTE_METADATA_TOPIC)?;
     let writer = image.brokers.get(&catalog.partition(0)?.leader);
@@ -154,12 +159,13 @@ impl Reader {
 
     fn open(config: &BrokerConfig) -> Result<Self, String> {
         let store = config.remote.store.as_ref();
-        let store = store.ok_or("this controller has no ottla.remote.storage.url. Ask a broker")?;
+        let store = store.ok_or("this controller has no ottla.remote.storage.url. Use a broker instead")?;
         let bucket = block_in_place(|| Bucket::open(store)).map_err(|error| error.to_string())?;
         Ok(Self { bucket: bucket.read_only(), last: None })
     }
 
-    /// Reads the bucket until its state is enough. Keeps the latest obstacle in `why`.
+    /// Polls the bucket until its state satisfies `is_enough`, and keeps the latest reason for the delay in
+    /// `why`.
     async fn until(
         &mut self,
         incarnation: TopicId,
@@ -178,7 +184,8 @@ impl Reader {
         }
     }
 
-    /// Returns the newest stored state. The writer has stored its other copy before.
+    /// Returns the newest backed-up state. The second copy of the metadata need not be checked, because it is
+    /// written first.
     async fn newest(&mut self, incarnation: TopicId) -> Result<Option<&Access>, String> {
         let dir = one_backup(self.bucket.prefix(), incarnation);
         let objects = self.bucket.list(&dir).await.map_err(|error| error.to_string())?;
@@ -189,7 +196,7 @@ impl Reader {
             let object = self.bucket.get(&path, MAX_OBJECT_BYTES).await.map_err(|error| error.to_string())?;
             name.check_format(&path, &object)?;
             let decoded = block_in_place(|| contents::decode_metadata(&name.decode(object)?));
-            let (_, image, _) = decoded.map_err(|why| format!("{path} is damaged: {why}"))?;
+            let (_, image, _) = decoded.map_err(|why| format!("{path} is corrupt: {why}"))?;
             self.last = Some((path, Access::of(&image)));
         }
         Ok(self.last.as_ref().map(|(_, stored)| stored))

@@ -1,7 +1,10 @@
-//! Stores the ceilings of schema ids in the bucket, so that a restore gives no id again (docs/adr/0075).
+//! Stores upper bounds (*ceilings*) for schema ids in the bucket, so that a restored cluster never reuses an
+//! id (docs/adr/0075).
 //!
-//! The registry stores a ceiling before the note that needs it. So ceilings do not depend on a backup, and
-//! only one id in half a million waits for the bucket.
+//! The schema registry reserves ids in the cluster metadata, but the metadata backup lags behind. The
+//! registry therefore stores a ceiling before it makes a reservation that needs it, which is independent of
+//! any backup. Ceilings are multiples of half a million, so only one id in half a million has to wait for the
+//! bucket.
 
 pub(crate) mod ceiling;
 
@@ -35,12 +38,12 @@ pub struct IdCeilings {
     /// `None` if this broker has no bucket.
     tiering: Option<Arc<Tiering>>,
     image: Arc<ImageCell>,
-    /// The ceilings that this process has stored, unless a listing has missed them since.
+    /// The ceilings that this process has stored, except those that were missing from a later listing.
     stored: Mutex<BTreeSet<Ceiling>>,
 }
 
 impl IdCeilings {
-    /// Returns `None` for a drill, and for a broker that has neither a bucket nor backups.
+    /// Returns `None` in a restore test, and for a broker that has neither a bucket nor backups.
     #[must_use]
     pub fn new(config: &BrokerConfig, tiering: Option<Arc<Tiering>>, image: Arc<ImageCell>) -> Option<Self> {
         let is_needed = match &tiering {
@@ -50,11 +53,12 @@ impl IdCeilings {
         is_needed.then(|| Self { tiering, image, stored: Mutex::default() })
     }
 
-    /// Stores the ceilings that these new notes need, beyond those of the present notes. Usually there are
-    /// none, and no request is made.
+    /// Stores the ceilings that these new id reservations need in addition to those of the existing
+    /// reservations. Usually there are none, and the bucket is not accessed.
     ///
     /// # Errors
-    /// The reason with the remedy: the store fails, this cluster does not own it, or this broker lacks it.
+    /// A message with the remedy, if object storage fails, this cluster does not own the bucket, or this
+    /// broker has no bucket configured.
     pub fn store_for(self: Arc<Self>, notes: &[Write]) -> BoxFuture<'static, Result<(), String>> {
         let present = self.image.get().configs.broker_default().clone();
         let mut changed = Overrides::clone(&present);
@@ -65,15 +69,15 @@ impl IdCeilings {
         })
     }
 
-    /// Starts to store the ceilings of the present notes, which may be older than the bucket. It looks for
-    /// lost ones after each `interval`. Returns `None` if this broker has no bucket.
+    /// Starts a task that stores the ceilings of the existing reservations, which may predate the bucket. It
+    /// checks for lost ceilings every `interval`. Returns `None` if this broker has no bucket.
     pub fn start(self: Arc<Self>, interval: Duration) -> Option<Task> {
         let tiering = self.tiering.clone()?;
         Some(Task::start("ceilings of schema ids", self.follow_notes(tiering, interval)))
     }
 
     async fn follow_notes(self: Arc<Self>, tiering: Arc<Tiering>, interval: Duration) {
-        // If the notes are unreadable, the newer brokers that wrote them store their ceilings.
+        // Unreadable reservations were written by newer brokers, which store the ceilings for them.
         let needed = |image: &Image| Ceiling::all_of(image.configs.broker_default()).unwrap_or_default();
         let mut images = self.image.watch();
         let mut pause = FIRST_PAUSE;
@@ -84,7 +88,7 @@ impl IdCeilings {
                 self.stored.lock().retain(|ceiling| listed.contains(ceiling));
             }
             if let Err(why) = self.store(needed(&image)).await {
-                warn!("The bucket may lack the ceilings of schema ids, which a restore needs: {why}");
+                warn!("Cannot back up the upper bounds of schema ids, so a restore may reuse ids: {why}");
                 sleep(pause).await;
                 pause = (2 * pause).min(LONGEST_PAUSE);
             } else {
@@ -108,7 +112,8 @@ impl IdCeilings {
         tiering.want_catalog();
         tiering.owner().confirm_claim().await?;
         put(tiering.bucket(), &missing).await?;
-        // A restore that has begun meanwhile may have missed them.
+        // Confirm ownership again, because a restore that has started in the meantime may have missed these
+        // ceilings.
         tiering.owner().confirm_claim().await?;
         self.stored.lock().extend(missing);
         Ok(())
@@ -122,7 +127,7 @@ pub(crate) async fn list(bucket: &Bucket) -> Result<BTreeSet<Ceiling>, String> {
     Ok(objects.iter().filter_map(|object| Ceiling::parse(prefix, &object.name)).collect())
 }
 
-/// Writes ceilings. The caller's cluster owns the bucket.
+/// Writes ceilings. The caller's cluster must own the bucket.
 pub(crate) async fn put(bucket: &Bucket, ceilings: &BTreeSet<Ceiling>) -> Result<(), String> {
     for ceiling in ceilings {
         bucket.put(&ceiling.name(bucket.prefix()), Bytes::new()).await.map_err(|error| error.to_string())?;

@@ -1,4 +1,5 @@
-//! The entries of a backup's objects. The metadata has Kafka's records.
+//! Encodes and decodes the backup objects for metadata, settings and log start offsets. The metadata is
+//! stored as Kafka's metadata records.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -10,13 +11,15 @@ use ottla_tiered_manager::guards;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
-/// The offsets of tiered partitions from the log start to the local start. The bucket must have them.
+/// For each tiered partition, the offsets from the log start offset to the local log start offset, which must
+/// be in remote storage.
 pub(crate) type Starts = BTreeMap<TopicPartitionId, Range<Offset>>;
 
-/// The values of a broker that restored data depends on. They may come from its `server.properties`.
+/// The broker settings that restored data depends on. They may come from `server.properties`, and are then
+/// not in the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// The defaults of topics, by topic key.
+    /// The broker defaults that topics inherit, by topic config name.
     pub(crate) inherited: kept::Values,
     pub(crate) guards: kept::Values,
 }
@@ -36,8 +39,8 @@ impl Settings {
     }
 }
 
-/// Returns the records of an image that a new cluster needs. They leave out facts that change often, such as
-/// in-sync replicas.
+/// Returns the metadata records of an image that a restored cluster needs. State that changes often, such as
+/// the ISR, is left out.
 pub(crate) fn lasting_records(image: &Image) -> impl Iterator<Item = MetadataRecord> + use<> {
     image.snapshot().into_iter().filter_map(|fact| {
         let Fact::Record(record, _) = fact else { return None };
@@ -70,7 +73,7 @@ pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
     ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() }.into()
 }
 
-/// False for the values of single brokers, for values that may be secret, and for local state.
+/// False for per-broker configs, for configs that may be secret, and for state that is local to this cluster.
 fn is_lasting(config: &ConfigRecord) -> bool {
     let is_public = || {
         state::is_backed_up(&config.name)
@@ -79,8 +82,8 @@ fn is_lasting(config: &ConfigRecord) -> bool {
     config.resource_type != ResourceType::BROKER.0 || (config.resource_name.is_empty() && is_public())
 }
 
-/// Returns the cluster id with the image's offset on a second line, the settings, and one entry for each
-/// record.
+/// Returns the entries of a metadata object: first the cluster id and the image's offset on two lines, then
+/// the settings, then one entry for each metadata record.
 pub(crate) fn encode_metadata(
     cluster_id: &str,
     image: &Image,
@@ -96,8 +99,8 @@ pub(crate) fn encode_metadata(
     Ok(entries)
 }
 
-/// Returns the cluster id, the metadata and the settings. Ids and names are safe to use in files and their
-/// names.
+/// Returns the cluster id, the metadata and the settings. The cluster id and the topic names are validated,
+/// so they are safe to use in files and file names.
 pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Settings), String> {
     let (head, mut records) = entries.split_first().ok_or("it is empty")?;
     let mut lines = str::from_utf8(head).unwrap_or_default().lines();
@@ -152,7 +155,7 @@ pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<Starts, String> {
     starts.ok_or_else(|| "a log start is malformed".into())
 }
 
-/// Raises the log start and the local start of a partition, each if it is lower.
+/// Raises the log start offset and the local log start offset of a partition. Neither ever decreases.
 pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, remote: Range<Offset>) {
     let known = starts.entry(id).or_default();
     *known = remote.start.max(known.start)..remote.end.max(known.end);

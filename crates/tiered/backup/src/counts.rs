@@ -5,11 +5,11 @@ use ottla_metrics::{Counter, Gauge, Source, Text};
 /// State of this broker's backups.
 #[derive(Debug, Default)]
 pub struct BackupCounts {
-    /// Begin of the last complete round, in milliseconds since 1970. 0 before the first one.
+    /// Start time of the last complete round, in milliseconds since the Unix epoch. 0 before the first one.
     pub complete_at: Gauge,
     /// Rounds that have failed.
     pub errors: Counter,
-    /// Objects that were damaged when they were read back.
+    /// Objects that were corrupt when they were read back.
     pub damaged: Counter,
 }
 
@@ -18,7 +18,7 @@ impl Source for BackupCounts {
         let help = "Time up to which the bucket has this broker's part of the backup, or 0";
         text.gauge("ottla_backup_timestamp_seconds", help).value(self.complete_at.get() as f64 / 1000.0);
         text.counter("ottla_backup_errors_total", "Backups that have failed").value(self.errors.get());
-        let help = "Objects of the backup that were damaged when they were read back";
+        let help = "Backup objects that were corrupt when they were read back";
         text.counter("ottla_backup_damaged_objects_total", help).value(self.damaged.get());
     }
 }

@@ -1,17 +1,18 @@
-//! Decides which rounds of the backup count as failures, and logs their beginning and end.
+//! Decides which backup rounds count as failures, and logs when backups start failing and when they recover.
 
 use ottla_types::{Millis, WarnOnce};
 use tracing::{info, warn};
 
-/// Time in ms for which rounds may be incomplete. Elections and the loading of groups take a while.
+/// Time in ms for which incomplete rounds are tolerated, because elections and the loading of groups take a
+/// while.
 const PATIENCE_MS: i64 = 30_000;
 
 /// The result of a round.
 pub(crate) enum Outcome {
     Complete,
-    /// A part is lacking, for this reason.
+    /// A part of the backup is missing, for this reason.
     Incomplete(String),
-    /// An object could not be made or stored, for this reason.
+    /// An object could not be encoded or stored, for this reason.
     Failed(String),
 }
 
@@ -24,7 +25,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// Notes the end of a round. True if it counts as a failure. `now` is monotonic.
+    /// Records the outcome of a round, and returns true if it counts as a failure. `now` is monotonic.
     pub(crate) fn note(&mut self, outcome: Outcome, now: Millis) -> bool {
         let why = match outcome {
             Outcome::Complete => {

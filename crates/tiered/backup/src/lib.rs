@@ -1,11 +1,12 @@
-//! Backups of the cluster's state in the bucket, and the restore of a cluster from it (docs/restore.md).
+//! Backs up the cluster's state to object storage, and restores a cluster from it (docs/restore.md).
 //!
-//! Tiered segments alone make no cluster. So a backup adds the metadata, the committed offsets and the log
-//! starts. [`restore`] reads all of this, and prepares the first node of a new cluster.
+//! Remote segments alone are not enough to rebuild a cluster, so the backup adds the metadata, the committed
+//! offsets, the log start offsets and the compacted topics. [`restore`] reads all of this, and prepares the
+//! first node of a new cluster.
 //!
-//! Each *incarnation* of a cluster has its own backup. Its id is the topic id of `__remote_log_metadata`,
-//! which is new after each format and each restore. So an empty cluster never overwrites the backup of a lost
-//! one.
+//! Each *incarnation* of a cluster, which is its lifetime from a format or a restore on, has its own backup.
+//! The id of the backup is the topic id of `__remote_log_metadata`, which is new after each format and each
+//! restore, so an empty cluster never overwrites the backup of a lost one.
 
 mod access;
 mod ceilings;

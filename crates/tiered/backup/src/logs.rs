@@ -1,4 +1,4 @@
-//! Backups of compacted topics, which tiered storage cannot take (ADR 0042).
+//! Backups of compacted topics, which tiered storage does not support (ADR 0042).
 //!
 //! The leader of a partition stores its committed batches in *chunks*. A *series* of chunks begins with a
 //! copy of the whole log, and continues with the new batches of each round. The rules and formats are in
@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `task`, `leader`, `source` | run the rounds, back up one partition, and read its log |
 //! | `unused` | deletes the backups of topics that are no longer compacted |
-//! | `restore` | chooses intact chunks, and writes them into a new log, or into a held replica |
+//! | `restore` | selects intact chunks, and writes them to a new log or to a pending leader |
 
 mod counts;
 mod leader;

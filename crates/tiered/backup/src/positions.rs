@@ -1,12 +1,15 @@
-//! Positions of consumers: committed offsets, starts of share partitions, and Connect's source offsets.
+//! Backs up and restores consumer *positions*: committed offsets, the start offsets of share partitions, and
+//! Connect's source offsets (ADR 0044).
 //!
-//! Positions reach the bucket sooner than records. With the newest positions, a restored application would
-//! skip the input whose output is lost. So the backup keeps a history of positions.
+//! Positions reach the bucket sooner than records do. For example, an application reads input offset 100,
+//! writes its output and commits. If the cluster is lost when the commit is in the bucket but the output is
+//! not, a restore of the newest positions makes the application skip that input. The backup therefore keeps a
+//! history of positions, from which the restore chooses.
 //!
-//! In each round, a broker first lists the objects with positions. It then notes the ends of the partitions
-//! that it leads. An application writes its output before it commits, so the output for the listed positions
-//! is before the noted ends. Positions are *covered* if every partition is restored up to such an end. The
-//! rule compares no clocks.
+//! In each round, a broker first lists the objects with positions, and then records the log end offsets of
+//! the partitions that it leads. An application writes its output before it commits, so all output for the
+//! listed positions lies before these end offsets. Positions are *covered* if every partition is restored at
+//! least up to such an end offset. This rule does not depend on clocks.
 
 mod choose;
 mod collect;
@@ -34,7 +37,7 @@ pub(crate) use self::{
 /// The positions that a restore gives to consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetChoice {
-    /// The log starts. Applications repeat all input.
+    /// The log start offsets, so that applications reprocess all input.
     Earliest,
     /// The newest positions whose output in tiered and compacted topics is all restored.
     #[default]
@@ -56,13 +59,14 @@ impl FromStr for OffsetChoice {
     }
 }
 
-/// The start of the groups that have no position after a restore.
+/// Where groups start that have no position after a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnknownGroups {
-    /// The log starts, also for groups that are really new. No backup can prove that it has all groups.
+    /// At the log start offsets. This includes groups that are really new, because a backup cannot prove that
+    /// it contains all groups.
     #[default]
     Earliest,
-    /// The choice of each group's reset policy.
+    /// According to each group's offset reset policy.
     Reset,
 }
 
@@ -83,7 +87,8 @@ impl FromStr for UnknownGroups {
 pub(crate) struct Restored {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
-    /// The end, or an earlier offset: that of a gap, or of a transaction that the restore aborts.
+    /// The offset up to which the log is complete: its end, the start of a gap, or the start of a transaction
+    /// that the restore aborts.
     pub(crate) whole_until: Offset,
     /// True if the log has Connect's source offsets.
     pub(crate) has_source_offsets: bool,
@@ -99,13 +104,15 @@ pub(crate) struct Positions {
     groups: Snapshot,
     /// The offset at which each log with Connect's source offsets must end.
     pub(crate) source_ends: BTreeMap<TopicPartitionId, Offset>,
-    /// The greatest leader epoch in the commits of each partition. Consumers ignore older leaders.
+    /// The highest leader epoch in the committed offsets of each partition. Consumers ignore leaders with
+    /// lower epochs.
     pub(crate) leader_epochs: BTreeMap<TopicPartitionId, LeaderEpoch>,
     /// Number of offsets that each group reads again, if there are any.
     repeats: BTreeMap<Arc<str>, i64>,
-    /// Name of the partition whose lost records are the oldest.
+    /// Name of the partition whose backup is furthest behind, and which therefore limits the covered
+    /// positions.
     limited_by: Option<String>,
-    /// Names of the topics that had records, and that the bucket lacks.
+    /// Names of the topics that had records but are not in the bucket.
     outside: BTreeSet<String>,
     /// Lines for the summary about positions that are left out.
     pub(crate) losses: Vec<String>,

@@ -1,7 +1,8 @@
-//! Makes the first node of a new cluster from a bucket.
+//! Builds the first node of a new cluster from the backup and the remote segments in a bucket.
 //!
-//! [`Plan::read`] finds all that can be restored. The caller then writes the plan's logs and its metadata.
-//! The node looks like one after a clean shutdown, so it leads all partitions without an unclean election.
+//! [`Plan::read`] finds everything that can be restored, and the caller then writes the plan's logs and
+//! metadata. The resulting node looks as if it had been shut down cleanly, so it can lead all partitions
+//! without an unclean election.
 
 mod backup;
 mod compacted;
@@ -38,7 +39,7 @@ use crate::{logs::Logs, positions::Positions};
 /// Number of objects that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 32;
 
-/// A function that gets the number of finished steps, and the number of all steps.
+/// A callback that receives the number of finished steps and the total number of steps.
 pub type Progress<'a> = &'a dyn Fn(usize, usize);
 
 /// The operator's choices.
@@ -46,17 +47,18 @@ pub type Progress<'a> = &'a dyn Fn(usize, usize);
 pub struct Options {
     /// The incarnation to restore. `None` for the bucket's owner.
     pub from: Option<TopicId>,
-    /// True if deleted topics and records come back, as far as the bucket still has them. Only for a drill.
+    /// True to also restore deleted topics and records that are still in the bucket. Only for restore tests.
     pub with_deleted: bool,
-    /// The positions of consumers. `None` takes the covered ones, unless an application may then skip input.
+    /// The positions of consumers. `None` selects the covered positions, but fails if an application might
+    /// then skip input.
     pub offsets: Option<OffsetChoice>,
-    /// The start of groups without a position.
+    /// Where groups without a position start.
     pub unknown_groups: UnknownGroups,
-    /// Wall clock of the restore. Consumers get no position among the records that expire by then.
+    /// Wall-clock time of the restore. No position is placed among records that have expired by then.
     pub now: Millis,
 }
 
-/// All that a restore takes from the bucket.
+/// Everything that a restore takes from the bucket.
 #[derive(Debug)]
 pub struct Plan {
     backup: Backup,
@@ -70,14 +72,15 @@ pub struct Plan {
     logs: Logs,
     positions: Positions,
     unknown_groups: UnknownGroups,
-    /// Damaged segments after the ends of their partitions.
+    /// Corrupt segments beyond the restored ends of their partitions, which are discarded.
     given_up: Vec<RemoteSegment>,
     last_unowned_copy: Option<Millis>,
-    /// Names of the topics that only their descriptions have brought back.
+    /// Names of the topics that are missing from the metadata backup, and were restored from their
+    /// descriptions.
     added: Vec<String>,
     /// Defaults of the lost cluster that are now set on topics, each as `key=value`.
     kept: BTreeSet<String>,
-    /// Lines of the summary about data that is not restored, and is no damage.
+    /// Summary lines about data that is not restored for reasons other than corruption.
     left_out: Vec<String>,
     damage: Vec<String>,
 }
@@ -87,8 +90,8 @@ impl Plan {
     /// steps of `progress` are partitions.
     ///
     /// # Errors
-    /// A text with the remedy: the bucket fails, has no usable backup, or has those of several clusters.
-    /// Other damage is no error, see [`damage`](Self::damage).
+    /// A message with the remedy, if the bucket fails, has no usable backup, or has backups of several
+    /// clusters. Other corruption is not an error, and is reported by [`damage`](Self::damage).
     pub fn read<'a>(
         bucket: &'a Bucket,
         config: &'a BrokerConfig,
@@ -136,24 +139,26 @@ impl Plan {
         &self.backup.cluster_id
     }
 
-    /// Returns the store's time of the last copy that names no owner, as those of Kafka.
+    /// Returns the time, by the object store's clock, of the last upload that names no owner, such as an
+    /// upload by Kafka.
     #[must_use]
     pub fn last_unowned_copy(&self) -> Option<Millis> {
         self.last_unowned_copy
     }
 
-    /// Gives the new cluster another id, for a drill.
+    /// Gives the new cluster a different id, for a restore test.
     pub fn set_cluster_id(&mut self, id: String) {
         self.backup.cluster_id = id;
     }
 
-    /// Returns one line for each damaged object, and for each gap between segments. The plan leaves them out.
+    /// Returns one line for each corrupt object and for each gap between segments. The plan leaves them out.
     #[must_use]
     pub fn damage(&self) -> &[String] {
         &self.damage
     }
 
-    /// Reports missing records at the beginning of partitions. They are damage unless they can expire.
+    /// Reports records that are missing at the start of partitions. They count as data loss unless retention
+    /// could have deleted them.
     fn report_absent(&mut self) {
         for (id, chain) in self.chains.iter().filter(|(_, chain)| !chain.absent.is_empty()) {
             let Some(topic) = self.backup.image.topic_by_id(id.topic) else { continue };
@@ -178,7 +183,8 @@ impl Plan {
         TopicConfig::resolve(self.image().topic_config(&topic.name), &self.config.layers)
     }
 
-    /// Returns the topics of the new cluster, sorted by name. Coordinators create the missing ones again.
+    /// Returns the topics of the new cluster, sorted by name. `__transaction_state` is left out, and is
+    /// recreated by its coordinator.
     fn topics(&self) -> Vec<&Arc<Topic>> {
         let mut topics: Vec<_> =
             self.image().topics.iter().filter(|topic| !is_left_out(&topic.name)).collect();
@@ -214,7 +220,7 @@ fn partitions_of(topic: TopicId) -> std::ops::RangeInclusive<TopicPartitionId> {
     TopicPartitionId { topic, partition: 0 }..=TopicPartitionId { topic, partition: i32::MAX }
 }
 
-/// Returns a wall clock as a text in UTC.
+/// Formats a wall-clock time in UTC.
 fn show_time(at: Millis) -> String {
     let Ok(utc) = time::OffsetDateTime::from_unix_timestamp(at.0.div_euclid(1000)) else {
         return format!("{} ms after 1970", at.0);

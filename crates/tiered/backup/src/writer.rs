@@ -1,4 +1,8 @@
-//! The task that writes this broker's parts of the backup, in rounds.
+//! The task that periodically writes this broker's parts of the backup.
+//!
+//! Every broker writes its settings, log start offsets and log end offsets, and the positions in the
+//! partitions of `__consumer_offsets` that it leads. The leader of `__remote_log_metadata-0` also writes the
+//! metadata. A round only uploads the parts that have changed.
 
 mod early;
 mod generations;
@@ -30,12 +34,13 @@ use crate::{
 
 /// Number of partitions of `__consumer_offsets` that are collected and written at a time. Others wait.
 const PARALLEL_SHARDS: usize = 8;
-/// Maximum number of entries that an async worker encodes. With more, another thread takes its tasks.
+/// Maximum number of entries that are encoded without `block_in_place`.
 const MANY_ENTRIES: usize = 500;
-/// Longest pause after a round that has failed or left a partition out, and while the backup has no metadata.
+/// Maximum delay before the next round if the last one failed or was incomplete, or if the backup has no
+/// metadata yet.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The parts of a broker that backups need.
+/// The broker components that backups depend on.
 pub struct BackupParts {
     /// The bucket of tiered storage.
     pub bucket: Arc<Bucket>,
@@ -53,13 +58,14 @@ pub struct BackupParts {
     pub share_states: Arc<StateStore>,
     /// Confirms that this broker's metadata is current.
     pub controller: ActiveController,
-    /// Counters for the page of metrics.
+    /// Counters for the metrics endpoint.
     pub counts: Arc<BackupCounts>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Starts a round every `ottla.remote.backup.interval.ms`. A stop does not wait for the bucket.
+/// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
+/// bucket.
 pub fn start(parts: BackupParts) -> Task {
     Task::start("backups", run(parts))
 }
@@ -84,7 +90,7 @@ async fn run(parts: BackupParts) {
             let outcome = match run_while(|| parts.replicas.has_session(), round).await {
                 Some(outcome) => outcome.unwrap_or_else(Outcome::Failed),
                 None => Outcome::Incomplete(
-                    "this broker has no session. Check its link to the controllers".into(),
+                    "this broker has no controller session. Check its connection to the controllers".into(),
                 ),
             };
             parts.groups.first_commits().set_prompt(!matches!(outcome, Outcome::Failed(_)));
@@ -101,16 +107,18 @@ async fn run(parts: BackupParts) {
     }
 }
 
-/// Facts that one round leaves to the next.
+/// The state that is kept between rounds.
 #[derive(Default)]
 struct Memory {
     incarnation: TopicId,
-    /// Wall clock of the first round. This process has written the later objects of its epochs.
+    /// Wall-clock time of the first round. Later objects with this broker's epochs were written by this
+    /// process.
     since: Millis,
     /// The newest object of each part, with the hash of its entries.
     written: HashMap<Part, (Name, u64)>,
-    /// Log starts, also of partitions that this broker has led earlier. Their next leaders may not have
-    /// written them yet. `None` until those of the previous process are read.
+    /// Log start offsets, including those of partitions that this broker no longer leads, because their new
+    /// leaders may not have written them yet. `None` until the offsets from before the last restart have been
+    /// read.
     starts: Option<Starts>,
     /// True if the backup has metadata, from any broker. A restore needs it.
     has_metadata: bool,
@@ -208,7 +216,7 @@ impl<'a> Round<'a> {
         }))
     }
 
-    /// Reads the log starts that this broker's previous process has written, from the newest intact object.
+    /// Reads the log start offsets that this broker wrote before its restart, from the newest intact object.
     async fn earlier_starts(&self) -> Result<Starts, String> {
         let part = Part::Starts(self.parts.replicas.node());
         let mut names: Vec<Name> = self.listed.0.iter().copied().filter(|name| name.part == part).collect();
@@ -241,8 +249,8 @@ impl<'a> Round<'a> {
                     Some(stored) => _ = memory.written.insert(stored.0.part, stored),
                     None => {
                         outcome = Outcome::Incomplete(format!(
-                            "the groups of {OFFSETS_TOPIC}-{shard} do not answer. Check its replicas, and \
-                             the share coordinators"
+                            "the groups of {OFFSETS_TOPIC}-{shard} are not responding. Check its replicas, \
+                             and the share coordinators"
                         ));
                     }
                 }
@@ -251,7 +259,8 @@ impl<'a> Round<'a> {
         Ok(outcome)
     }
 
-    /// Writes the positions of consumers, and then the log ends that have all their output.
+    /// Writes the positions of consumers, and then the log end offsets, which thus include all output for
+    /// those positions.
     async fn write_positions(&self, image: &Image, memory: &mut Memory) -> Result<Outcome, String> {
         let node = self.parts.replicas.node();
         let outcome = self.store_shards(&led(self.parts, image, OFFSETS_TOPIC), memory).await?;
@@ -261,21 +270,23 @@ impl<'a> Round<'a> {
         let mut known = self.listed.0.clone();
         known.extend(memory.written.values().map(|(name, _)| *name));
         let Some(entries) = positions::collect_ends(self.parts, &known).await else {
-            let why = "no controller confirms this broker's metadata. Check the controllers. With an \
-                       authorizer, allow Describe on the cluster for the brokers' principal";
+            let why = "no controller confirmed that this broker's metadata is current. Check the \
+                controllers. With an authorizer, allow Describe on the cluster for the brokers' \
+                principal";
             return Ok(Outcome::Incomplete(why.into()));
         };
         memory.written.insert(Part::Ends(node), self.store(Part::Ends(node), 0, entries).await?);
         Ok(outcome)
     }
 
-    /// Stores the positions in a partition of `__consumer_offsets`. `None` if a coordinator does not answer.
+    /// Stores the positions in a partition of `__consumer_offsets`. Returns `None` if a coordinator does not
+    /// respond.
     async fn store_offsets(&self, shard: i32, epoch: LeaderEpoch) -> Result<Option<(Name, u64)>, String> {
         let Some(entries) = positions::collect_groups(self.parts, shard).await? else { return Ok(None) };
         self.store(Part::Offsets(shard), epoch, entries).await.map(Some)
     }
 
-    /// Stores the metadata twice, so that one damaged object costs no change of it.
+    /// Stores the metadata twice, so that a single corrupt object loses no metadata change.
     async fn store_metadata(
         &self,
         image: &Image,
@@ -283,11 +294,12 @@ impl<'a> Round<'a> {
         memory: &mut Memory,
     ) -> Result<(), String> {
         if let Some(reason) = self.parts.owner.hold() {
-            return Err(format!("the backup keeps its metadata, because {reason}"));
+            return Err(format!("the metadata backup is not updated, because {reason}"));
         }
         let settings = block_in_place(|| contents::Settings::of(&self.parts.replicas.config()));
         let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, image, &settings))?;
-        // A change of access waits for a later object, even if it only undoes a change that was never stored.
+        // A change of ACLs or users waits for a newer object, so one must be written even if the contents are
+        // the same because the change only reverts one that was never backed up.
         let is_awaited = !Arc::ptr_eq(&memory.security, &image.security);
         for part in [Part::MetadataCopy, Part::Metadata] {
             let before = if is_awaited { None } else { self.before.get(&part).copied() };

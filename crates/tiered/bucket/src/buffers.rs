@@ -1,7 +1,8 @@
-//! Reuses the buffers of uploads and downloads. Page faults in new memory cost more than a copy.
+//! A pool of buffers for uploads and downloads, which are reused because page faults in fresh memory cost
+//! more than a copy.
 //!
-//! Each buffer is mapped from the system. The allocator would keep freed buffers in the arenas of many
-//! threads, and the process would grow to several times its budget.
+//! Each buffer is an anonymous memory mapping. The allocator is avoided because it would keep freed buffers
+//! in the arenas of many threads, and the process would grow to several times its memory budget.
 
 use std::{
     collections::VecDeque,
@@ -13,10 +14,12 @@ use bytes::Bytes;
 use memmap2::MmapMut;
 use parking_lot::Mutex;
 
-/// Minimum size of a buffer in bytes. Smaller needs share this size, so that they reuse each other's buffers.
+/// Minimum size of a buffer in bytes. Smaller requests are rounded up, so that they can reuse each other's
+/// buffers.
 const MIN_BYTES: usize = 64 << 10;
 
-/// Free buffers of similar sizes. Unlike the buffers of frames, they are never zeroed, and can be freed.
+/// A pool of free buffers of similar sizes. Unlike the buffers for network frames, they are never zeroed, and
+/// they can be freed.
 #[derive(Debug)]
 pub struct Buffers {
     /// Oldest first.
@@ -24,7 +27,7 @@ pub struct Buffers {
     kept_bytes: usize,
 }
 
-/// Memory of a fixed size, whose beginning is in use.
+/// A fixed-size allocation whose first `len` bytes are in use.
 pub(crate) struct Buffer {
     memory: MmapMut,
     len: usize,
@@ -35,7 +38,8 @@ impl Buffer {
         self.len
     }
 
-    /// Takes more bytes into use, which must fit. The caller must overwrite their old content.
+    /// Extends the used length by `bytes`, which must fit, and returns the new part. The caller must
+    /// overwrite its old contents.
     pub(crate) fn grow(&mut self, bytes: usize) -> &mut [u8] {
         self.len += bytes;
         &mut self.memory[self.len - bytes..self.len]
@@ -48,7 +52,7 @@ impl AsMut<[u8]> for Buffer {
     }
 }
 
-/// A buffer that returns when its last slice is dropped.
+/// A buffer that returns to its pool when its last slice is dropped.
 struct Lent {
     /// `None` only during the drop.
     buffer: Option<Buffer>,
@@ -62,14 +66,15 @@ impl Buffers {
         Arc::new(Self { free: Mutex::default(), kept_bytes })
     }
 
-    /// Returns an empty buffer with room for `bytes`, and for at most a quarter more.
+    /// Returns an empty buffer with a capacity of at least `bytes`, and at most a quarter more.
     pub(crate) fn take(&self, bytes: usize) -> io::Result<Buffer> {
         let bytes = bytes.max(MIN_BYTES);
         let fits = |memory: &MmapMut| (bytes..=bytes + bytes / 4).contains(&memory.len());
         let mut free = self.free.lock();
         let reused = free.iter().rposition(fits).and_then(|at| free.remove(at));
         drop(free);
-        // The spare eighth lets the buffer fit a slightly larger need later. Untouched pages cost nothing.
+        // The extra eighth lets the buffer serve a slightly larger request later. Untouched pages cost
+        // nothing.
         let memory = reused.map_or_else(|| MmapMut::map_anon(bytes + bytes / 8), Ok)?;
         Ok(Buffer { memory, len: 0 })
     }

@@ -1,4 +1,4 @@
-//! Single requests to a store.
+//! A thin wrapper around `object_store`, with one method for each kind of request.
 
 use std::{io, ops::Range, os::unix::fs::FileExt, sync::Arc};
 
@@ -17,22 +17,24 @@ use crate::{Listed, error::Cause};
 /// The client of a store.
 pub(crate) struct Client {
     pub(crate) objects: Arc<dyn ObjectStore>,
-    /// The same store, with requests that can repeat a part. `None` for a directory.
+    /// The same store through the low-level multipart API, which allows retrying a single part. `None` for a
+    /// directory.
     pub(crate) parts: Option<Arc<dyn MultipartStore>>,
 }
 
-/// The kind of a write.
+/// What a write request creates.
 #[derive(Clone, Copy)]
 pub(crate) enum Target<'a> {
-    /// Replaces an object that exists.
+    /// An object, which replaces any existing object of that name.
     Object,
-    /// Asks the store to keep an object that exists.
+    /// An object that the store should create only if it does not exist yet (a conditional write).
     NewObject,
-    /// The numbers begin at 0.
+    /// A part of a multipart upload. Part numbers begin at 0.
     Part { upload: &'a str, number: usize },
 }
 
-/// Keeps the name as it is. `Path::from` would escape some characters, unlike Kafka's plug-in.
+/// Converts a name without changing it. `Path::from` would escape some characters, which Kafka's plug-in does
+/// not do.
 fn path(name: &str) -> Result<Path, Cause> {
     Path::parse(name).map_err(|_| Cause::Name)
 }
@@ -42,7 +44,7 @@ fn listed(object: &ObjectMeta) -> Listed {
     Listed { name: object.location.to_string(), size: object.size, modified }
 }
 
-/// Fills the end of `out` with a body of exactly `expected` bytes.
+/// Reads the response body, which must have exactly `expected` bytes, into the end of `out`.
 async fn receive<B>(answer: GetResult, expected: u64, mut out: B) -> Result<B, Cause>
 where
     B: AsMut<[u8]> + Send + 'static,
@@ -50,7 +52,8 @@ where
     Cause::check_size(expected, answer.range.end.saturating_sub(answer.range.start))?;
     let start = out.as_mut().len() - expected as usize;
     if let GetResultPayload::File(file, _) = answer.payload {
-        // The library would read into new memory, whose first use costs more than the read.
+        // Read the file directly, because the library would read into newly allocated memory, whose first use
+        // costs more than the read itself.
         let read = move || file.read_exact_at(&mut out.as_mut()[start..], answer.range.start).map(|()| out);
         return Ok(tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??);
     }
@@ -75,7 +78,7 @@ impl Client {
         self.parts.as_deref().ok_or_else(|| Cause::Wrong("a directory has no parts".to_owned()))
     }
 
-    /// Returns the id of a part, or an empty text for an object.
+    /// Writes an object or a part. Returns the id of the part, or an empty string for an object.
     pub(crate) async fn write(&self, name: &str, target: Target<'_>, bytes: Bytes) -> Result<String, Cause> {
         let path = path(name)?;
         let mode = match target {
@@ -154,7 +157,8 @@ impl Client {
         Ok(self.objects.delete(&path(name)?).await?)
     }
 
-    /// Lists the objects below a directory, page by page. The store may leave out the names up to `after`.
+    /// Lists the objects below a directory, page by page. `after` is only a hint that lets the store skip the
+    /// names up to it, so the caller must still filter.
     pub(crate) fn list(
         &self,
         directory: &str,
@@ -162,7 +166,7 @@ impl Client {
     ) -> Result<BoxStream<'static, Result<Listed, Cause>>, Cause> {
         let below = path(directory)?;
         let below = (!directory.is_empty()).then_some(&below);
-        // The file system would have to read all names anyway.
+        // A start offset saves nothing in a file system, which has to read all names anyway.
         let objects = if after.is_empty() || self.parts.is_none() {
             self.objects.list(below)
         } else {
@@ -171,7 +175,7 @@ impl Client {
         Ok(objects.map_ok(|object| listed(&object)).err_into().boxed())
     }
 
-    /// Returns the directories in a directory, each with a final slash.
+    /// Returns the subdirectories of a directory, each with a trailing slash.
     pub(crate) async fn directories(&self, directory: &str) -> Result<Vec<String>, Cause> {
         let path = path(directory)?;
         let found = self.objects.list_with_delimiter((!directory.is_empty()).then_some(&path)).await?;

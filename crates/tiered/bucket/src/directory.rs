@@ -1,4 +1,5 @@
-//! A directory as a store. object_store writes each file under a staging name, syncs it, and renames it.
+//! Uses a directory as an object store. object_store writes each file under a staging name, syncs it, and
+//! then renames it.
 
 use std::{
     fs::{self, File},
@@ -17,13 +18,15 @@ pub(crate) fn open(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
     Ok(Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), root)))
 }
 
-/// Fails if the root is missing. Without its mount, a broker would write objects that no other one sees.
+/// Fails if the root directory is missing. If its file system is not mounted, a broker would otherwise write
+/// objects that no other broker can see.
 pub(crate) async fn check_root(root: Arc<Path>) -> Result<(), Cause> {
     let exists = tokio::task::spawn_blocking(move || root.try_exists()).await.map_err(io::Error::other)??;
     if exists { Ok(()) } else { Err(Cause::NoRoot) }
 }
 
-/// Completes a deletion: removes the files of killed uploads and empty directories, and syncs that.
+/// Cleans up after a deletion: removes the staging files of killed uploads and any parent directories that
+/// are now empty, then syncs the closest remaining directory.
 pub(crate) fn tidy(root: &Path, name: &str) -> io::Result<()> {
     let is_gone = |result: io::Result<()>| result.is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let mut staged = (1..).map(|number| root.join(format!("{name}#{number}")));

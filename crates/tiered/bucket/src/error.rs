@@ -1,4 +1,4 @@
-//! Errors of stores, as short texts without secrets.
+//! Turns object store errors into short messages that suggest a remedy and contain no secrets.
 
 use std::{error::Error, io, time::Duration};
 
@@ -7,16 +7,16 @@ use crate::{
     transport::Stalled,
 };
 
-/// Maximum number of characters of a cause. The rest is cut off.
+/// Maximum number of characters in the description of a cause. Longer ones are truncated.
 const MAX_CAUSE_CHARS: usize = 400;
 
-const CHECK_DAMAGE: &str = "Check the network and the store for damage";
+const CHECK_DAMAGE: &str = "Check the network and the store for corruption";
 const CHECK_DIRECTORY: &str = "Check the directory, its permissions and its free space";
 
-/// A failed request. Its text names the object and the remedy, and has no secret.
+/// A failed request. Its message names the object and the remedy, and contains no secrets.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BucketError {
-    /// The store has answered that the object does not exist.
+    /// The store responded that the object does not exist.
     #[error("cannot {action}: the object does not exist")]
     Missing {
         /// The request, such as `read s3://bucket/name`.
@@ -33,14 +33,14 @@ pub enum BucketError {
     Unusable(String),
 }
 
-/// Reason for a failure. Its text may have secrets.
+/// The underlying reason for a failure. Unlike that of a [`BucketError`], its message may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Cause {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     Store(object_store::Error),
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
     #[error("the name has an empty part, a part `.` or `..`, or a control character")]
     Name,
@@ -50,9 +50,9 @@ pub(crate) enum Cause {
     Size { expected: u64, found: u64 },
     #[error("it has {found} bytes, but at most {max} are possible")]
     TooLarge { max: u64, found: u64 },
-    #[error("the store has changed the bytes")]
+    #[error("the store has corrupted the data")]
     Changed,
-    #[error("the object exists, or another request writes it")]
+    #[error("the object exists, or another request is writing it")]
     Exists,
     #[error("this cluster may only read the bucket")]
     ReadOnly,
@@ -78,7 +78,8 @@ impl From<object_store::Error> for Cause {
 }
 
 impl Cause {
-    /// True if the store lacks a feature of the request. A conditional write to a directory needs hard links.
+    /// True if the store does not support a feature that the request needs. For example, a conditional write
+    /// to a directory needs hard links.
     pub(crate) fn is_unsupported(&self) -> bool {
         matches!(self, Self::Store(object_store::Error::NotImplemented { .. }))
             || symptoms(&self.to_string()).contains(&Symptom::Unsupported)
@@ -110,7 +111,7 @@ impl Cause {
             Self::NoRoot => "Mount its file system, or create it with mkdir if the store is new",
             Self::Timeout(_) => "Check the store and the network, or raise ottla.remote.request.timeout.ms",
             Self::Name => "Correct the prefix in ottla.remote.storage.url",
-            Self::Size { .. } | Self::TooLarge { .. } => "Check the store for damage",
+            Self::Size { .. } | Self::TooLarge { .. } => "Check the store for corruption",
             Self::Settings(_) => "Correct ottla.remote.storage.options or the environment",
         }
     }
@@ -150,7 +151,7 @@ impl BucketError {
     }
 }
 
-/// Returns an error with its causes in one line.
+/// Formats an error and its sources as one line, with secrets removed.
 pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -164,7 +165,7 @@ pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> Str
     for secret in secrets {
         text = text.replace(secret, "[hidden]");
     }
-    // These parts repeat the object's name, and the settings for retries.
+    // Drop the parts of the library's message that only repeat the object's name and the retry settings.
     if let Some(at) = text.find("Error performing ") {
         text.replace_range(..at + "Error performing ".len(), "");
     }
@@ -178,7 +179,8 @@ pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> Str
     words.join(" ").chars().take(MAX_CAUSE_CHARS).collect()
 }
 
-/// Reduces the XML in an answer to its code and message. Other elements repeat the request with its token.
+/// Reduces an XML error response to its code and message, because the other elements can echo the request,
+/// including its token.
 fn without_document(text: &str) -> String {
     let Some((before, document)) = text.split_once('<') else { return text.to_owned() };
     let element = |tag: &str| document.split_once(tag).and_then(|(_, rest)| rest.split('<').next());
@@ -186,7 +188,7 @@ fn without_document(text: &str) -> String {
     format!("{before}{}", parts.join(": "))
 }
 
-/// Removes the user, the password and the query from a word that has a URL.
+/// Removes the user, the password and the query from a word that contains a URL.
 fn without_url_secrets(word: &str) -> String {
     let Some((scheme, rest)) = word.split_once("://") else { return word.to_owned() };
     let rest = rest.split_once('?').map_or(rest, |(before, _)| before);

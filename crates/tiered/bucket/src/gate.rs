@@ -1,8 +1,8 @@
-//! Limits a number of holders. Unlike a semaphore's limit, this limit can fall below their number.
+//! A semaphore whose limit can change at any time, and can even fall below the number of permits in use.
 
 use tokio::sync::{Mutex, watch};
 
-/// Lets callers pass in the order of their arrival.
+/// Grants permits to callers in the order of their arrival.
 pub(crate) struct Gate {
     turn: Mutex<()>,
     state: watch::Sender<State>,
@@ -16,7 +16,7 @@ struct State {
     successes: usize,
 }
 
-/// A share of a limit. Dropping it lets the next caller pass.
+/// Permits acquired from a limit. Dropping the value releases them to the next caller.
 pub struct Pass {
     state: watch::Sender<State>,
     places: usize,
@@ -27,7 +27,8 @@ impl Gate {
         Self { turn: Mutex::new(()), state: watch::Sender::new(State { held: 0, limit, successes: 0 }) }
     }
 
-    /// Waits for a number of places. One caller passes even if the limit is lower.
+    /// Waits for `places` permits. If none are in use, the caller gets them even if that exceeds the limit,
+    /// so that it cannot wait forever.
     pub(crate) async fn enter(&self, places: usize) -> Pass {
         let _turn = self.turn.lock().await;
         // The sender lives as long as `self`.
@@ -41,7 +42,7 @@ impl Gate {
         Pass { state: self.state.clone(), places }
     }
 
-    /// Returns the number of taken places.
+    /// Returns the number of permits in use.
     pub(crate) fn held(&self) -> usize {
         self.state.borrow().held
     }
@@ -50,7 +51,7 @@ impl Gate {
         self.state.send_modify(|state| state.limit = limit);
     }
 
-    /// Allows only half of the present holders.
+    /// Lowers the limit to half of the permits that are currently in use.
     pub(crate) fn narrow(&self) {
         self.state.send_modify(|state| {
             state.limit = state.limit.min(state.held.div_ceil(2));
@@ -58,7 +59,7 @@ impl Gate {
         });
     }
 
-    /// Notes a success. The limit grows by one when each place has had one.
+    /// Records a success. The limit grows by one after as many successes as it has permits.
     pub(crate) fn widen(&self) {
         self.state.send_modify(|state| {
             state.successes += 1;

@@ -1,7 +1,8 @@
 //! Object stores behind one small interface: S3, Google Cloud Storage, Azure, and a directory.
 //!
-//! Names are whole keys of the bucket. Callers begin them with [`Bucket::prefix`]. A request fails when it
-//! makes no progress. A write succeeds only if the store has exactly its bytes.
+//! Object names are full keys within the bucket, so callers must begin them with [`Bucket::prefix`]. A
+//! request times out when it stops making progress, not after a fixed total time. Writes are verified, and
+//! succeed only if the store has received exactly the bytes that were sent.
 
 mod buffers;
 mod client;
@@ -38,7 +39,7 @@ use self::{client::Target, error::Cause, store::Store};
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// The whole name.
+    /// The full name, including the prefix.
     pub name: String,
     /// Size in bytes.
     pub size: u64,
@@ -50,12 +51,12 @@ pub struct Listed {
 pub struct Bucket {
     store: Arc<Store>,
     prefix: String,
-    /// Buffers for parts. Only uploads keep them alive.
+    /// The buffer pool for parts, which is kept alive only by uploads.
     parts: Mutex<Weak<Buffers>>,
 }
 
 impl Bucket {
-    /// Prepares the store. Opens no connection and starts no thread.
+    /// Creates the client for a store, without opening a connection or starting a thread.
     ///
     /// # Errors
     /// If the settings are invalid.
@@ -67,7 +68,7 @@ impl Bucket {
         })
     }
 
-    /// Makes all further writes and deletions fail before any request. Nothing can undo that.
+    /// Makes all further writes and deletions fail without sending a request. This cannot be undone.
     #[must_use]
     pub fn read_only(self) -> Self {
         self.store.is_read_only.store(true, Ordering::Relaxed);
@@ -85,8 +86,9 @@ impl Bucket {
         self.store.memory.set_limit(bytes as usize);
     }
 
-    /// Waits for a share of the uploads' memory, for the caller's own buffer. The caller must not wait for
-    /// another share or for an [`Upload`] meanwhile.
+    /// Reserves `bytes` of the upload memory for a buffer of the caller, waiting until they are available. To
+    /// avoid a deadlock, the caller must not wait for another reservation or for an [`Upload`] while it holds
+    /// this one.
     pub fn reserve(&self, bytes: usize) -> BoxFuture<'_, Pass> {
         Box::pin(self.store.memory.enter(bytes))
     }
@@ -97,42 +99,46 @@ impl Bucket {
         self.store.memory.held() as u64
     }
 
-    /// Returns the number of writes that were repeated after damage, or after a failure of a large request.
+    /// Returns the number of writes that were retried, because they were corrupted in transit or because a
+    /// large request failed.
     #[must_use]
     pub fn repeated_writes(&self) -> u64 {
         self.store.repeated_writes.load(Ordering::Relaxed)
     }
 
-    /// Returns the beginning of the names of this cluster's objects. It may be empty, and need not end with a
-    /// slash.
+    /// Returns the name prefix of this cluster's objects. It may be empty, and need not end with a slash.
     #[must_use]
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// Writes a small object, or replaces it. Afterwards it survives a power cut, also in a directory.
+    /// Writes or replaces a small object. On success, the object survives a power failure, even if the store
+    /// is a directory.
     ///
     /// # Errors
-    /// If the store fails or stalls. The object may exist all the same.
+    /// If the store fails or stalls. The object may have been written anyway.
     pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BucketError>> {
         self.store.change("write", name, self.store.write(name, Target::Object, bytes).map_ok(drop))
     }
 
-    /// Writes a small object unless it exists. True if the object has these bytes afterwards.
+    /// Writes a small object unless it already exists. Returns true if the object contains `bytes`
+    /// afterwards.
     ///
-    /// On a store without conditional writes, two callers within one round trip can both get true.
+    /// On a store without conditional writes, two callers that race within one round trip can both get true.
     ///
     /// # Errors
-    /// If the store fails or stalls. The object may exist all the same.
+    /// If the store fails or stalls. The object may have been written anyway.
     pub fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<bool, BucketError>> {
         let store = &self.store;
         store.change("create", name, async move {
-            // The test of the store must not come between the read and the write.
+            // Run the one-time checksum test now, so that it does not lengthen the race window between the
+            // read and the write.
             store.verification_of_objects().await?;
             let mut found = store.client.get(name, bytes.len() as u64).await;
             if matches!(found, Err(Cause::Store(object_store::Error::NotFound { .. }))) {
                 match store.write(name, Target::NewObject, bytes.clone()).await {
-                    // A repeated request may have met the object of its own first attempt.
+                    // A retried request may have found the object that its own first attempt created, so the
+                    // read below decides.
                     Ok(_) | Err(Cause::Exists) => {}
                     Err(cause) if cause.is_unsupported() => {
                         store.write(name, Target::Object, bytes.clone()).await?;
@@ -148,7 +154,7 @@ impl Bucket {
         })
     }
 
-    /// Returns the size and the time of an object. `None` if it does not exist.
+    /// Returns the size and modification time of an object, or `None` if it does not exist.
     ///
     /// # Errors
     /// If the store fails.
@@ -163,7 +169,7 @@ impl Bucket {
         })
     }
 
-    /// Begins a large object. Makes no request yet.
+    /// Begins the upload of a large object, without making a request yet.
     #[must_use]
     pub fn upload(&self, name: &str) -> Upload {
         let mut shared = self.parts.lock();
@@ -212,11 +218,12 @@ impl Bucket {
         })
     }
 
-    /// Deletes objects in the given order. Missing ones are no error. In a directory, the files of their
-    /// failed uploads go too. In a cloud, a lifecycle rule must remove the parts of a killed process.
+    /// Deletes objects in the given order, ignoring those that do not exist. In a directory, this also
+    /// removes the files left by failed uploads of these objects. In a cloud store, the parts left by a
+    /// killed process must be removed by a lifecycle rule.
     ///
     /// # Errors
-    /// The first failure of the store. Later objects stay.
+    /// The first failure of the store. The remaining objects are not deleted.
     pub fn delete<'a>(&'a self, names: &'a [&'a str]) -> BoxFuture<'a, Result<(), BucketError>> {
         Box::pin(async move {
             for name in names {
@@ -257,8 +264,8 @@ impl Bucket {
         )
     }
 
-    /// Lists the directories that begin with `prefix`, up to their next slash. The names are whole, include
-    /// that slash, and are sorted. Some stores also list empty directories.
+    /// Lists the directories whose names begin with `prefix`, up to the next slash. Returns their full names,
+    /// including that slash, in sorted order. Some stores also list empty directories.
     ///
     /// # Errors
     /// If the store fails.

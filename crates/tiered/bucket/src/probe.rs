@@ -1,4 +1,4 @@
-//! Tries each kind of request that brokers make.
+//! Checks that a store works, by trying each kind of request that brokers make.
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -7,22 +7,23 @@ use crate::{Bucket, BucketError, Verification, client::Target, error::Cause};
 
 const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
 
-/// The abilities of a store that works.
+/// The capabilities that a successful probe has detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Abilities {
-    /// The verification of objects that have one request.
+    /// How objects that are written with a single request are verified.
     pub objects: Verification,
-    /// The verification of multipart uploads.
+    /// How multipart uploads are verified.
     pub parts: Verification,
     /// True if the store refuses to create an object that exists.
     pub has_conditional_writes: bool,
 }
 
 impl Bucket {
-    /// Writes, reads, lists and deletes an object with this unique name below the prefix, also in two parts.
+    /// Writes, reads, lists and deletes a test object in the directory `unique` below the prefix. The object
+    /// is also written as a multipart upload with two parts.
     ///
     /// # Errors
-    /// The first step that fails, or whose answer is wrong.
+    /// The first step that fails or returns a wrong result.
     pub fn probe<'a>(&'a self, unique: &'a str) -> BoxFuture<'a, Result<Abilities, BucketError>> {
         Box::pin(async move {
             let directory = format!("{}{unique}/", self.prefix);
@@ -46,7 +47,7 @@ impl Bucket {
         }
         let again = store.in_time(store.write(name, Target::NewObject, Bytes::from_static(TEXT))).await;
 
-        // The text lies across the border of two parts.
+        // Pad the object so that the text spans the boundary between two parts.
         let padding = store.part_bytes() - TEXT.len() / 2;
         let mut upload = self.upload(name);
         upload.write(&vec![b' '; padding]).await?;

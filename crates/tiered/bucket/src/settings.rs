@@ -1,4 +1,5 @@
-//! Builds the client of a store: first the environment, then our defaults, then the options.
+//! Builds the client of a store. Settings come from the environment, then from our defaults, then from the
+//! configured options, with later sources taking precedence.
 
 mod checks;
 mod credentials;
@@ -30,7 +31,8 @@ const MAX_RETRIES: usize = 5;
 
 type Options = [(String, String)];
 
-/// Returns the values of the options that may be secrets. Very short ones would match ordinary words.
+/// Returns the option values that may be secrets and must be hidden in error messages. Very short values are
+/// left out, because they would match ordinary words.
 pub(crate) fn secrets(options: &Options) -> Vec<String> {
     let is_secret = |name: &str| ["key", "secret", "token"].iter().any(|word| name.contains(word));
     let secret = options.iter().filter(|(name, value)| is_secret(name) && value.len() >= 6);
@@ -65,7 +67,7 @@ struct Cloud<'a> {
 impl Cloud<'_> {
     fn retry(&self) -> RetryConfig {
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
-        // The time begins with the first attempt. So a request that stalls is repeated once.
+        // `retry_timeout` counts from the first attempt, so a request that stalls is retried once.
         RetryConfig { backoff, max_retries: MAX_RETRIES, retry_timeout: self.timeout * 3 / 2 }
     }
 
@@ -91,8 +93,9 @@ impl Cloud<'_> {
     }
 
     fn s3(&self, bucket: &str) -> Result<Client, Cause> {
-        // A signed payload costs a SHA-256 of all bytes. A CRC finds damage too, and is many times faster.
-        // Objects are deleted one by one, and not every server has the request for many.
+        // Signing the payload costs a SHA-256 of all bytes, while a CRC also detects corruption and is many
+        // times faster. Bulk deletion is disabled because we delete objects one by one, and not every server
+        // supports it.
         let mut builder = AmazonS3Builder::from_env()
             .with_config(S3Key::UnsignedPayload, "true")
             .with_config(S3Key::DisableBulkDelete, "true");
@@ -116,7 +119,8 @@ impl Cloud<'_> {
             builder = builder.with_allow_http(true);
         }
         builder = builder.with_http_connector(self.connector());
-        // Only a finished store shows the provider that the library has chosen.
+        // Only a built store reveals which credential provider the library has chosen, so build it once to
+        // get the provider, and again with that provider wrapped in our check.
         let provider = checked(self.built(builder.clone().build())?.credentials());
         self.built(builder.with_credentials(provider).build()).map(Client::of_cloud)
     }

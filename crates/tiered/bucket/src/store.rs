@@ -1,4 +1,4 @@
-//! The part of a bucket that its uploads share, and the checks around each request.
+//! The state that a bucket shares with its uploads, and the checks that surround each request.
 
 use std::{
     path::Path,
@@ -26,32 +26,32 @@ use crate::{
 /// Maximum bytes of parts in memory until the caller sets a limit. Further uploads wait.
 const DEFAULT_BYTES: usize = 8 * CLOUD_PART_BYTES;
 
-/// Maximum number of large writes at the start. Timeouts lower it, and successes raise it.
+/// Initial limit on concurrent large writes. Timeouts lower the limit, and successes raise it.
 const FIRST_WRITES: usize = 32;
 
-/// Maximum time without progress. A longer setting could overflow a deadline, and is cut to this.
+/// Upper bound for the timeout. A longer setting is capped, because it could overflow a deadline.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Maximum length of a file's name in bytes. Writes with a longer one fail.
 const MAX_FILE_NAME_BYTES: usize = 255;
 
-/// The part of a bucket that its uploads share.
+/// The state that a bucket shares with its uploads.
 pub(crate) struct Store {
     pub(crate) client: Client,
     /// `None` unless the store is a directory.
     pub(crate) root: Option<Arc<Path>>,
-    /// The URL before the names, with the final slash.
+    /// The URL that precedes object names, with a trailing slash.
     pub(crate) url: String,
     timeout: Duration,
-    /// Values of options that no error may show.
+    /// Option values that must not appear in error messages.
     secrets: Vec<String>,
     pub(crate) is_read_only: AtomicBool,
     /// Limits the bytes that uploads have in memory.
     pub(crate) memory: Gate,
-    /// Limits the large writes that share the network.
+    /// Limits the number of concurrent large writes, which compete for bandwidth.
     pub(crate) link: Gate,
     pub(crate) repeated_writes: AtomicU64,
-    /// The object with which the store's checksums are tested.
+    /// Name of the object that is written to test whether the store verifies checksums.
     pub(crate) test_name: String,
     pub(crate) of_objects: OnceCell<Verification>,
     pub(crate) of_parts: OnceCell<Verification>,
@@ -118,7 +118,8 @@ impl Store {
         })
     }
 
-    /// Limits the time of a step in a directory. In a cloud, the transport watches the progress instead.
+    /// Applies the timeout to `work` if the store is a directory. For a cloud store, the transport detects
+    /// stalls instead.
     pub(crate) fn in_time<'a, T: 'a>(
         &'a self,
         work: impl Future<Output = Result<T, Cause>> + Send + 'a,
@@ -136,7 +137,7 @@ impl Store {
         BucketError::new(&format!("{verb} {}{}", self.url, name.escape_debug()), cause, &self.secrets)
     }
 
-    /// Returns the checked directory of a prefix. The empty name stands for the whole bucket.
+    /// Validates and returns the directory part of a prefix. An empty name stands for the whole bucket.
     async fn directory_of<'a>(&self, prefix: &'a str) -> Result<&'a str, Cause> {
         let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
         if !directory.is_empty() && !is_valid_name(directory) {
@@ -151,7 +152,9 @@ impl Store {
         directory::check_root(Arc::clone(root)).await
     }
 
-    /// True if no file can have this prefix. A topic with a long name must not fail a restore or an election.
+    /// True if the store is a directory and the prefix is too long for any file name. Listing such a prefix
+    /// returns nothing instead of an error, so that a topic with a long name cannot make a restore or an
+    /// election fail.
     fn is_too_long(&self, prefix: &str) -> bool {
         self.root.is_some() && prefix.split('/').any(|part| part.len() > MAX_FILE_NAME_BYTES)
     }
@@ -181,7 +184,7 @@ impl Store {
     }
 }
 
-/// True if all stores keep the name unchanged, and it cannot leave a directory.
+/// True if all stores keep the name unchanged, and it cannot escape from a root directory.
 fn is_valid_name(name: &str) -> bool {
     !name.contains(|c: char| c.is_ascii_control())
         && name.split('/').all(|part| !matches!(part, "" | "." | ".."))

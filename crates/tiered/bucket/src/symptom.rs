@@ -3,7 +3,7 @@
 //! The library keeps the HTTP status and the store's error code in private types, so its messages are the
 //! only way to learn them. No other code of this crate decides by the text of an error.
 
-/// A fact about a failed request. One error can show several.
+/// A condition that the text of an error reveals. One error can show several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Symptom {
     /// The system has no CA certificates.
@@ -16,7 +16,7 @@ pub(crate) enum Symptom {
     InvalidRange,
     /// The store has received bytes that do not match their digest.
     WrongDigest,
-    /// The store's answer complains about a checksum, perhaps because it lacks the algorithm.
+    /// The store's response complains about a checksum, perhaps because it does not support the algorithm.
     ChecksumRefused,
     /// The store has refused the credentials. The library has no typed error for a refused listing.
     AccessDenied,
@@ -27,7 +27,8 @@ pub(crate) enum Symptom {
 /// Returns all symptoms that the text of an error shows.
 pub(crate) fn symptoms(text: &str) -> Vec<Symptom> {
     let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
-    // The text before the answer has the object's name, which may be any word.
+    // Look only at the response, because the text before it includes the object's name, which may contain any
+    // word.
     let answer = text.split_once("status code: ").map_or("", |(_, answer)| answer);
     let checks = [
         (Symptom::NoCertificates, has_any(&["No CA certificates"])),

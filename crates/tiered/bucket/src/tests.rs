@@ -231,7 +231,7 @@ async fn gives_up_when_store_never_answers() {
     let config = config(StorePlace::S3 { bucket: "logs".to_owned() }, &options);
     let bucket = Bucket::open(&StoreConfig { request_timeout_ms: 50, ..config }).expect("valid settings");
     let error = bucket.get("a", 1).await.expect_err("no answer").to_string();
-    assert!(error.starts_with("cannot read s3://logs/a: no answer within 50 ms"), "{error}");
+    assert!(error.starts_with("cannot read s3://logs/a: no response within 50 ms"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,8 @@
-//! Carries the HTTP requests of object_store. A request fails when no byte moves, however long it has run.
+//! The HTTP transport for object_store's requests.
 //!
-//! The library's own transport limits only the total time, and hides the progress of a body.
+//! The library's own transport can limit only the total time of a request, and hides the progress of a body.
+//! This one fails a request when no bytes have been transferred for the timeout, regardless of how long the
+//! request has been running.
 
 mod options;
 mod progress;
@@ -24,24 +26,27 @@ use reqwest::{
 pub(crate) use self::{options::SUPPORTED, progress::Stalled};
 use crate::settings::is_word;
 
-/// Minimum size of a large body in bytes. The library does not repeat its request after a timeout, because
-/// the next attempt must wait for its turn.
+/// Size in bytes from which a request body counts as large. The library does not retry such a request after a
+/// timeout, because each attempt must go through the limit on concurrent large writes.
 pub(crate) const LARGE_BYTES: usize = 1 << 20;
 
-/// Maximum size of a token or role of AWS's instance metadata, in bytes. A longer one is refused.
+/// Maximum size in bytes of a token or role name from AWS's instance metadata service. A longer one is
+/// rejected.
 const MAX_WORD_BYTES: usize = 16 << 10;
 
 tokio::task_local! {
-    /// The write that this task runs. The library has no argument that reaches the request for a part.
+    /// The write that the current task is performing. It is a task-local because the library offers no way to
+    /// pass an argument down to the request for a part.
     pub(crate) static WRITE: Arc<Write>;
 }
 
-/// Additions to a request that writes bytes, and its outcome.
+/// Extra parameters for a request that writes bytes, and its outcome.
 #[derive(Default)]
 pub(crate) struct Write {
     /// The header `Content-MD5`.
     pub(crate) md5: Option<HeaderValue>,
-    /// True if a bit is inverted after all checksums are computed, to test the store.
+    /// True to flip a bit after all checksums have been computed, which tests whether the store verifies
+    /// them.
     pub(crate) is_damaged: bool,
     /// The status of the last response.
     pub(crate) status: Mutex<Option<StatusCode>>,
@@ -51,7 +56,8 @@ pub(crate) struct Write {
 #[derive(Clone, Debug)]
 pub(crate) struct Connector {
     pub(crate) timeout: Duration,
-    /// The account and the credentials, if the store is Azure. Its signature covers `Content-MD5`.
+    /// The account and the credentials, if the store is Azure. Azure's signature covers `Content-MD5`, so a
+    /// request must be signed again after that header is added.
     pub(crate) azure: Option<(String, AzureCredentialProvider)>,
 }
 
@@ -69,7 +75,7 @@ struct Transport {
     connector: Connector,
 }
 
-/// Returns an error after which the library does not repeat the request.
+/// Returns an error that the library does not retry.
 fn lasting(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Unknown, error.into())
 }
@@ -77,7 +83,7 @@ fn lasting(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpEr
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // A write may first fetch credentials.
+        // The same task may first fetch credentials, and those requests must not be treated as the write.
         let has_bytes = request.method() == Method::PUT && request.body().content_length() > 0;
         let write = if has_bytes { WRITE.try_with(Arc::clone).unwrap_or_default() } else { Arc::default() };
         if let Some(md5) = &write.md5 {
@@ -115,7 +121,8 @@ impl Transport {
     }
 }
 
-/// Checks a text that the library puts into its next request. An invalid one would make it panic.
+/// Validates a response from the instance metadata service, because the library puts its body into the next
+/// request and would panic on an invalid character.
 async fn checked_word(response: HttpResponse) -> Result<HttpResponse, HttpError> {
     let (head, body) = response.into_parts();
     let bytes = Limited::new(body, MAX_WORD_BYTES).collect().await.map_err(lasting)?.to_bytes();

@@ -1,4 +1,5 @@
-//! Writes a large object in parts of equal size. Some stores refuse other parts.
+//! Multipart upload of a large object. All parts but the last have the same size, because some stores require
+//! that.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -21,20 +22,21 @@ pub(crate) const DIRECTORY_PART_BYTES: usize = 1 << 20;
 /// Maximum number of parts in flight for one object. Further writes wait.
 const MAX_IN_FLIGHT: usize = 3;
 
-/// Maximum number of bytes in free buffers for parts. More are freed.
+/// Maximum number of bytes in idle part buffers that are kept for reuse. Any excess is freed.
 pub(crate) const KEPT_BYTES: usize = 5 * CLOUD_PART_BYTES;
 
-/// Time for which the buffers wait for the next upload. Then they are freed.
+/// How long the buffers are kept for the next upload before they are freed.
 const KEPT_TIME: Duration = Duration::from_secs(5);
 
-/// An object that is being written. Dropping it gives the upload up, and removes its parts if possible.
+/// An object that is being written. Dropping it aborts the upload and removes its parts if possible.
 ///
-/// An upload holds memory for which other uploads may wait. So a task must not write two at a time.
+/// An upload holds memory for which other uploads may be waiting, so a task that writes two at the same time
+/// can deadlock.
 pub struct Upload {
     store: Arc<Store>,
     name: Arc<str>,
     buffers: Arc<Buffers>,
-    /// The next part with its share of the memory, from its first byte on.
+    /// The part that is being filled, with its memory reservation. `None` until it gets its first byte.
     part: Option<(Buffer, Pass)>,
     /// Number of bytes in all parts.
     size: u64,
@@ -45,7 +47,7 @@ pub struct Upload {
     stored: BTreeMap<usize, String>,
     /// The CRC-32C of each part, if the object must be read back.
     checksums: Vec<u32>,
-    /// The first failure. The object lacks a part then, so it must never be completed.
+    /// The first failure. After it, a part is missing, so the object must never be completed.
     failure: Option<BucketError>,
 }
 
@@ -95,7 +97,7 @@ impl Upload {
         }
     }
 
-    /// Adds bytes. Copies them into a reused part, and waits while the memory for uploads is used up.
+    /// Appends bytes by copying them into a pooled part buffer. Waits while the upload memory is exhausted.
     ///
     /// # Errors
     /// If this part or an earlier one has failed. All further calls fail too.
@@ -119,10 +121,10 @@ impl Upload {
         })
     }
 
-    /// Completes and verifies the object. Afterwards it survives a power cut.
+    /// Completes and verifies the object. On success, it survives a power failure.
     ///
     /// # Errors
-    /// If a request has failed, or the store has other bytes. The object may exist all the same.
+    /// If a request failed, or the stored bytes differ from those written. The object may exist anyway.
     pub fn finish(mut self) -> BoxFuture<'static, Result<(), BucketError>> {
         Box::pin(async move {
             self.failure.take().map_or(Ok(()), Err)?;
@@ -223,7 +225,7 @@ impl Drop for Upload {
         spawn_job_on(&runtime, async move {
             // A part that arrives after the abort would stay in the store.
             in_flight.shutdown().await;
-            // After a failure, only the bucket's lifecycle rule removes the parts.
+            // If the abort fails, only the bucket's lifecycle rule will remove the parts.
             if let Some(begun) = begun {
                 drop(store.in_time(begun.abort(&store, &name)).await);
             }

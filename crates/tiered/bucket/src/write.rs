@@ -1,6 +1,8 @@
-//! Writes an object or a part, and makes sure that the store has exactly its bytes.
+//! Writes an object or a part, and verifies that the store has received exactly those bytes.
 //!
-//! Some stores accept a checksum, and ignore it. So a process first sends damaged bytes on purpose.
+//! Sending a checksum is not enough, because some stores accept it and then ignore it. Before its first
+//! write, a process therefore sends deliberately corrupted bytes to find out which checksum the store
+//! enforces. If it enforces none, each object is read back after it is written.
 
 use std::{
     fmt, io,
@@ -20,21 +22,22 @@ use crate::{
     transport::{LARGE_BYTES, WRITE, Write},
 };
 
-/// Maximum number of attempts of a damaged or large write. Then the whole upload fails.
+/// Maximum number of attempts for a write that is large or arrives corrupted. After that, the whole upload
+/// fails.
 const MAX_ATTEMPTS: usize = 4;
 
 const TEST_TEXT: &[u8] = b"- Ottla has tested the checksums of this store. The object can be deleted.\n";
 
-/// The way to find damage in a write, the cheapest first.
+/// How corruption of a write is detected, from the cheapest method to the most expensive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verification {
-    /// The store is a directory, so the bytes pass no HTTP server.
+    /// The store is a directory, so the bytes do not pass through an HTTP server.
     FileSystem,
-    /// The store refuses bytes that differ from the checksum of its options, by default CRC64NVME.
+    /// The store rejects bytes that do not match the checksum selected in its options, by default CRC64NVME.
     Checksum,
-    /// The store refuses bytes that differ from `Content-MD5`.
+    /// The store rejects bytes that do not match `Content-MD5`.
     Md5,
-    /// The store accepts damaged bytes, so the writer downloads them again.
+    /// The store accepts corrupt bytes, so the writer downloads them again to compare.
     ReadBack,
 }
 
@@ -49,7 +52,7 @@ impl fmt::Display for Verification {
     }
 }
 
-/// Returns the additions to the request that writes `bytes`.
+/// Returns the extra parameters for the request that writes `bytes`.
 async fn prepare(bytes: &Bytes, verification: Verification) -> Result<Write, Cause> {
     if verification != Verification::Md5 {
         return Ok(Write::default());
@@ -61,11 +64,12 @@ async fn prepare(bytes: &Bytes, verification: Verification) -> Result<Write, Cau
 }
 
 impl Store {
-    /// Returns the verification of objects that have one request. The first call tests the store.
+    /// Returns how objects that are written with a single request are verified. The first call tests the
+    /// store.
     pub(crate) async fn verification_of_objects(&self) -> Result<Verification, Cause> {
         let learn = || async {
             let found = self.test(Target::Object).await?;
-            // Writes work even if the bucket refuses deletions.
+            // Ignore errors, because writes should work even if the bucket refuses deletions.
             drop(self.client.delete(&self.test_name).await);
             info!("Small uploads to {} are verified by {found}", self.url);
             Ok(found)
@@ -73,7 +77,7 @@ impl Store {
         self.of_objects.get_or_try_init(learn).await.copied()
     }
 
-    /// Returns the verification of parts. The first call tests the store.
+    /// Returns how parts are verified. The first call tests the store.
     pub(crate) async fn verification_of_parts(&self) -> Result<Verification, Cause> {
         let learn = || async {
             let upload = self.client.begin(&self.test_name).await?;
@@ -84,7 +88,7 @@ impl Store {
         self.of_parts.get_or_try_init(learn).await.copied()
     }
 
-    /// Finds the first checksum with which the store refuses damaged bytes, and accepts intact ones.
+    /// Finds the first checksum with which the store rejects corrupt bytes and accepts intact ones.
     async fn test(&self, target: Target<'_>) -> Result<Verification, Cause> {
         let bytes = Bytes::from_static(TEST_TEXT);
         for verification in [Verification::Checksum, Verification::Md5] {
@@ -96,7 +100,8 @@ impl Store {
             };
             match self.send(&self.test_name, target, &bytes, prepare(&bytes, verification).await?).await {
                 (Ok(_), _) if refusal == Some(StatusCode::BAD_REQUEST) => return Ok(verification),
-                // Every write has the first checksum, but MD5 can be left out.
+                // The first checksum is sent with every write, so a store that rejects it is unusable. MD5 is
+                // optional, so in that case we can fall back to reading back.
                 (Err(cause), status) if is_outage(status) || verification == Verification::Checksum => {
                     return Err(cause);
                 }
@@ -106,7 +111,8 @@ impl Store {
         Ok(Verification::ReadBack)
     }
 
-    /// Makes one attempt, and also returns the status of its response. Large writes take turns.
+    /// Makes one attempt, and also returns the status of its response. A large write first waits for the
+    /// concurrency limit, and adjusts that limit according to its outcome.
     async fn send(
         &self,
         name: &str,
@@ -126,8 +132,11 @@ impl Store {
         (result, status)
     }
 
-    /// Writes bytes, again if they arrive damaged. Also repeats a large write after a timeout or an outage.
-    /// Returns the id of a part. The caller must read back parts and new objects, if the store needs that.
+    /// Writes bytes, and retries if they arrive corrupted. A large write is also retried after a timeout or
+    /// an outage. Returns the id of the part, if the target is one.
+    ///
+    /// With [`Verification::ReadBack`], this reads back only a [`Target::Object`]. For the other targets, the
+    /// caller must do so.
     pub(crate) async fn write(&self, name: &str, target: Target<'_>, bytes: Bytes) -> Result<String, Cause> {
         let is_part = matches!(target, Target::Part { .. });
         let verification = if is_part {
@@ -150,7 +159,7 @@ impl Store {
                 return result;
             }
             if attempts == 1 {
-                warn!("A write to the bucket is repeated: {}", self.error("write", name, cause));
+                warn!("Retrying a write to the bucket: {}", self.error("write", name, cause));
             }
             self.repeated_writes.fetch_add(1, Ordering::Relaxed);
             attempts += 1;
@@ -158,7 +167,8 @@ impl Store {
     }
 }
 
-/// True if a failure says nothing about the request. Some stores answer damaged bytes with status 500.
+/// True if a failure is caused by an outage, and so says nothing about the request itself. Status 500 is
+/// excluded, because some stores return it for corrupt bytes.
 fn is_outage(status: Option<StatusCode>) -> bool {
     status.is_none_or(|status| matches!(status.as_u16(), 408 | 429 | 502..=504))
 }

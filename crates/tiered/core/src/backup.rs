@@ -1,7 +1,9 @@
-//! Names, formats and deletions of backups. `ottla-backup` is the driver.
+//! The names and formats of backup objects, and the rules for deleting them. `ottla-backup` is the driver.
 //!
-//! - The cluster's state is in [`object`]s, of which each part keeps some [`generations`].
-//! - A compacted partition is in a [`series`] of [`chunk`]s (ADR 0042). Its leader follows a [`plan`].
+//! - The cluster's state is divided into parts, such as the metadata, each of which is stored as an
+//!   [`object`]. Several [`generations`] of each part are kept.
+//! - A compacted partition is stored as a [`series`] of [`chunk`]s (ADR 0042). [`plan`] decides what its
+//!   leader writes next.
 
 pub mod chunk;
 pub mod generations;

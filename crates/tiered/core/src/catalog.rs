@@ -1,4 +1,5 @@
-//! The remote segments of all partitions, as the records of `__remote_log_metadata` describe them.
+//! The catalog: an in-memory view of the remote segments of all partitions, built from the records of
+//! `__remote_log_metadata`.
 
 mod entries;
 mod entry;
@@ -36,22 +37,23 @@ pub struct Catalog {
 
 /// The remote segments of one partition. Segments of different leaders may overlap.
 ///
-/// The segments are packed, so each returned [`RemoteSegment`] is a new allocation.
+/// Segments are stored in a compact form, so each returned [`RemoteSegment`] is a new allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segments {
     topic: Arc<str>,
     partition: TopicPartitionId,
-    /// By [`SegmentState`]. The last list stays empty.
+    /// Indexed by [`SegmentState`]. The list for `DeleteFinished` is always empty.
     lists: [Entries; 4],
-    /// End offsets by segment id, because a change names only the id.
+    /// End offsets by segment id. The lists are sorted by end offset, but a state change names only the id.
     ends: BTreeMap<u128, Offset>,
     deleted_end: Offset,
-    /// Offset of the batch that has added the segment which ends at `deleted_end`, or [`Offset::MAX`].
+    /// Offset of the batch that added the segment ending at `deleted_end`, or [`Offset::MAX`].
     deleted_added_at: Offset,
 }
 
 impl Catalog {
-    /// Applies the next record of a partition of the topic. Ignores repeated and late ones.
+    /// Applies the next record of a partition of `__remote_log_metadata`. Ignores duplicates, and changes to
+    /// a state that the segment has already passed.
     pub fn apply(&mut self, record: Record) {
         self.apply_at(record, 0);
     }
@@ -93,8 +95,8 @@ impl Catalog {
         self.partitions.values().map(|segments| segments.ends.len()).sum()
     }
 
-    /// Returns the offset from which a new reader of the topic learns the same facts. It is [`Offset::MAX`]
-    /// if there are no facts. Visits all segments.
+    /// Returns the highest offset from which a new reader of the topic can still rebuild this catalog, or
+    /// [`Offset::MAX`] if no record is needed. Iterates over all segments.
     pub fn first_needed(&self) -> Offset {
         let first_of = |segments: &Segments| {
             segments.entries().map(|entry| entry.added_at).fold(segments.deleted_added_at, Offset::min)
@@ -178,7 +180,7 @@ impl Segments {
         self.ends.is_empty()
     }
 
-    /// Returns the greatest end offset of a finished copy whose deletion has started, or 0. A
+    /// Returns the greatest end offset of a completely uploaded segment whose deletion has started, or 0. A
     /// [retirement](Record::retirement) does not count.
     pub fn deleted_end(&self) -> Offset {
         self.deleted_end
@@ -209,17 +211,17 @@ impl Segments {
         KEPT_STATES.into_iter().flat_map(|state| self.unpack_all(state).map(move |segment| (segment, state)))
     }
 
-    /// Returns the segments whose copy is finished, by their end offsets.
+    /// Returns the segments whose upload is finished, ordered by end offset.
     pub fn finished(&self) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
         self.unpack_all(CopyFinished)
     }
 
-    /// Returns the segments whose copy is not finished, by their end offsets.
+    /// Returns the segments whose upload is not finished, ordered by end offset.
     pub fn copying(&self) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
         self.unpack_all(CopyStarted)
     }
 
-    /// Returns the segments whose deletion has started, by their end offsets.
+    /// Returns the segments whose deletion has started, ordered by end offset.
     pub fn deleting(&self) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
         self.unpack_all(DeleteStarted)
     }

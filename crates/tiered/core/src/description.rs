@@ -1,4 +1,4 @@
-//! The description of a tiered topic: an object with all that is needed to create the topic again.
+//! The description of a tiered topic: an object in the bucket with everything needed to recreate the topic.
 //!
 //! The object is JSON, `{"crc32c":N,"topic":{...}}`. The checksum covers the bytes of the inner object.
 
@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FormatError, format, require};
 
-/// Maximum size of a description in bytes. A larger object is damaged.
+/// Maximum size of a description in bytes. A larger object is considered corrupt.
 pub const MAX_DESCRIPTION_BYTES: u64 = 4 << 20;
-/// Maximum number of replicas of all partitions. A description with more is damaged.
+/// Maximum total number of replicas in a topic. A description with more is considered corrupt.
 const MAX_REPLICAS: i64 = 3_000_000;
 
 const HEAD: &str = r#"{"crc32c":"#;
 const MIDDLE: &str = r#","topic":"#;
 
-/// Returns the common beginning of the names of all descriptions, with the final slash.
+/// Returns the name prefix of all descriptions, with a trailing slash.
 pub fn directory(prefix: &str) -> String {
     format!("{prefix}ottla-topics/")
 }
@@ -43,43 +43,46 @@ pub struct Description {
     pub partitions: i32,
     /// The replication factor.
     pub replicas: i16,
-    /// Greatest leader epoch at the time of the write. An election causes no new description.
+    /// Greatest leader epoch at the time of the write. It may be outdated, because an election alone does not
+    /// update the description.
     pub leader_epoch: LeaderEpoch,
     /// The configs that are set on the topic.
     pub own: BTreeMap<String, String>,
-    /// The broker's defaults, by topic key.
+    /// The broker defaults that the topic inherits, by the name of the topic config.
     pub inherited: BTreeMap<String, String>,
     /// Id of the cluster.
     pub cluster_id: String,
     /// Topic id of that cluster's `__remote_log_metadata`.
     #[serde(with = "id_as_text")]
     pub incarnation: TopicId,
-    /// Offset in that cluster's metadata log. It tells whether a backup is newer.
+    /// Offset in that cluster's metadata log, which tells whether the description or a backup is newer.
     pub metadata_offset: Offset,
     /// The cluster's feature levels, for a restore without a backup.
     pub features: BTreeMap<String, i16>,
-    /// The broker's settings that guard the data, for a restore without a backup.
+    /// The broker settings that protect the data, such as the authorizer, for a restore without a backup.
     pub guards: BTreeMap<String, String>,
 }
 
 impl Description {
-    /// Returns the object.
+    /// Encodes the description as the contents of its object.
     pub fn encode(&self) -> Bytes {
         with_checksum(&format::numbered_json(self))
     }
 
-    /// Checks the number of the description `name`.
+    /// Checks the format version of the description `name`.
     ///
     /// # Errors
-    /// A text with the remedy, if the format is newer. Damage is no error.
+    /// A message with the remedy, if the format is newer than this release supports. A corrupt object is not
+    /// an error here.
     pub fn check_format(name: &str, object: &[u8]) -> Result<(), String> {
         verified(object).map_or(Ok(()), |topic| format::check_json(name, topic.as_bytes()))
     }
 
-    /// Parses the description of the topic `id`. Its names are safe to use in files.
+    /// Parses the description of the topic `id`, and validates its names so that they are safe to use in
+    /// files.
     ///
     /// # Errors
-    /// If the object is damaged, or describes another topic.
+    /// If the object is corrupt or describes another topic.
     pub fn decode(id: TopicId, object: &[u8]) -> Result<Self, FormatError> {
         let topic = verified(object)?;
         let found: Self =
@@ -95,7 +98,8 @@ impl Description {
         Ok(found)
     }
 
-    /// True if the two differ at most in the moment of their making.
+    /// True if the two are equal apart from the leader epoch and the metadata offset, which only tell when
+    /// they were made.
     pub fn says_the_same(&self, other: &Self) -> bool {
         let Self { leader_epoch, metadata_offset, .. } = *self;
         *self == Self { leader_epoch, metadata_offset, ..other.clone() }
@@ -106,7 +110,7 @@ fn with_checksum(topic: &[u8]) -> Bytes {
     [format!("{HEAD}{}{MIDDLE}", crc32c::crc32c(topic)).as_bytes(), topic, b"}"].concat().into()
 }
 
-/// Returns the inner object, if its checksum fits.
+/// Returns the inner object if its checksum matches.
 fn verified(object: &[u8]) -> Result<&str, FormatError> {
     let split = || str::from_utf8(object).ok()?.strip_prefix(HEAD)?.strip_suffix('}')?.split_once(MIDDLE);
     let (checksum, topic) = split().ok_or_else(|| FormatError("it is malformed".to_owned()))?;

@@ -1,12 +1,13 @@
-//! Tells an object of a newer release from a damaged one (docs/adr/0073).
+//! Distinguishes an object written by a newer release from a corrupt one (docs/adr/0073).
 //!
-//! Damage is skipped, replaced or deleted. So drivers check the number first, and take a newer object for a
-//! failure of the store.
+//! Corrupt objects are skipped, replaced or deleted, which must not happen to an object that is merely too
+//! new to parse. Drivers therefore check the format version first, and treat a newer object like a failure of
+//! the store.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The format of claims, heartbeats and descriptions.
+/// The format version of claims, heartbeats and descriptions.
 const JSON_FORMAT: u32 = 1;
 
 /// Checks that this release knows the format `found` of the object `name`.
@@ -20,9 +21,10 @@ pub(crate) fn check(name: &str, found: u32, known: u32) -> Result<(), String> {
     ))
 }
 
-/// Returns the JSON of a struct, with the number of the format in its first two fields.
+/// Serializes a struct as JSON, with the format version in each of the first two fields.
 ///
-/// Claims and heartbeats have no checksum. With one field, a flipped bit could pass for a newer format.
+/// The version is written twice because claims and heartbeats have no checksum, so a flipped bit in a single
+/// field could be mistaken for a newer format.
 pub(crate) fn numbered_json<T: Serialize>(fields: &T) -> Bytes {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -36,10 +38,11 @@ pub(crate) fn numbered_json<T: Serialize>(fields: &T) -> Bytes {
     serde_json::to_vec(&numbered).expect("all keys are texts").into()
 }
 
-/// Checks the number of the claim or heartbeat `name`. JSON without a number has format 1.
+/// Checks the format version of the claim or heartbeat `name`. JSON without a version has format 1.
 ///
 /// # Errors
-/// A text with the remedy, if the format is newer. Damage is no error.
+/// A message with the remedy, if the format is newer than this release supports. A corrupt object is not an
+/// error here.
 pub fn check_json(name: &str, json: &[u8]) -> Result<(), String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]

@@ -1,8 +1,9 @@
 //! The indexes of a remote segment in Kafka's formats: offsets, times, producers, leader epochs and
 //! transactions.
 //!
-//! Our objects have a sixth part, which Aiven's plug-in never requests. It has digests of the batch headers,
-//! because a batch's checksum does not cover its offset and leader epoch.
+//! The five indexes are concatenated in one object. Ottla appends a sixth part, which Aiven's plug-in never
+//! requests. It holds digests of the batch headers, because a batch's checksum does not cover its offset and
+//! leader epoch.
 
 mod builder;
 mod chunk;
@@ -35,18 +36,18 @@ pub(crate) struct Layout {
     pub(crate) producers: u32,
     pub(crate) epochs: u32,
     pub(crate) aborted: u32,
-    /// `None` if the plug-in has written the object.
+    /// `None` if the object was written by Aiven's plug-in.
     pub(crate) seal: Option<Seal>,
 }
 
-/// The checks that Ottla adds to the object. The manifest has these fields.
+/// The checksums that Ottla adds to the object. These fields are stored in the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Seal {
     /// CRC-32C of the whole object.
     pub(crate) indexes_crc32c: u32,
-    /// Size of the last part in bytes. It has a digest of all headers before each offset entry, and before
-    /// the end.
+    /// Size in bytes of the last part. For each entry of the offset index, and for the end of the segment,
+    /// that part holds a digest of all preceding batch headers.
     pub(crate) digests_size: u32,
 }
 
@@ -67,13 +68,15 @@ impl Layout {
 pub struct Indexes {
     /// Each chunk has about `chunk_bytes`, or one larger batch.
     pub chunks: Chunks,
-    /// Aborted transactions whose markers are in the segment, ordered by them.
+    /// Aborted transactions whose markers are in the segment, ordered by the offset of the marker.
     pub aborted: Vec<AbortedTransaction>,
-    /// Leader epochs from the log start at the time of the copy to the segment's end.
+    /// Leader epochs from the log start at the time of the upload to the segment's end.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Producers at the segment's end. Their open transactions include all that were aborted later.
+    /// The producer state at the segment's end. Its open transactions include all those that were aborted
+    /// later.
     pub producers: ProducerTable,
-    /// True if all these open transactions were aborted. Kafka's copies also list committed ones.
+    /// True if all these open transactions were aborted. Segments uploaded by Kafka also list some that were
+    /// committed.
     pub are_open_aborted: bool,
     /// For each chunk from the second on, a timestamp that no earlier chunk reaches. Ascending. The last
     /// chunks may lack one.
@@ -84,7 +87,7 @@ impl Indexes {
     /// Parses the object with the indexes. Checks its checksum if the manifest has one.
     ///
     /// # Errors
-    /// If it does not fit the manifest or the segment, or a part is malformed.
+    /// If it does not match the manifest or the segment, or a part is malformed.
     pub fn decode(
         segment: &RemoteSegment,
         manifest: &Manifest,
@@ -95,7 +98,7 @@ impl Indexes {
         require(manifest.describes(segment), "the manifest describes another segment")?;
         require(
             object.len() as u64 == layout.total(),
-            "the indexes have another size than the manifest states",
+            "the size of the indexes does not match the manifest",
         )?;
         let is_intact = layout.seal.is_none_or(|seal| seal.indexes_crc32c == crc32c::crc32c(object));
         require(is_intact, "the checksum of the indexes is wrong")?;
@@ -134,7 +137,7 @@ impl Indexes {
         self.times.partition_point(|unreached| *unreached <= timestamp)
     }
 
-    /// Returns the memory of this value in bytes, roughly.
+    /// Returns the approximate memory usage of this value in bytes.
     pub fn memory(&self) -> usize {
         size_of::<Self>()
             + self.chunks.memory()

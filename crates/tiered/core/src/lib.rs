@@ -1,8 +1,9 @@
 //! Rules and formats of tiered storage (KIP-405, docs/adr/0032).
 //!
-//! The topic `__remote_log_metadata` has the facts: a [`Record`] for each change of a remote segment. Each
-//! broker applies them to its [`Catalog`]. The [`Segments`] of a partition then decide what is copied, what
-//! expires, and which segment has an offset. The objects have the layout of Aiven's plug-in for Kafka.
+//! The topic `__remote_log_metadata` holds a [`Record`] for each state change of a remote segment, and each
+//! broker applies these records to its [`Catalog`]. The [`Segments`] of a partition then determine what is
+//! uploaded, what expires, and which segment holds an offset. The objects in the bucket have the same layout
+//! as those of Aiven's tiered storage plug-in for Kafka, which this crate calls "the plug-in".
 //!
 //! This crate has no files, no clock and no tasks. `ottla-tiered-manager` is its driver.
 
@@ -33,7 +34,7 @@ pub use segment::{RemoteSegment, SegmentId, SegmentState};
 #[error("{0}")]
 pub struct FormatError(pub String);
 
-/// Returns an error with `fault` as its text, unless `holds` is true.
+/// Returns an error with the message `fault`, unless `holds` is true.
 fn require(holds: bool, fault: &str) -> Result<(), FormatError> {
     if holds { Ok(()) } else { Err(FormatError(fault.to_owned())) }
 }

@@ -1,4 +1,5 @@
-//! The manifest of a remote segment: JSON that describes its other two objects.
+//! The manifest of a remote segment: a JSON object that describes the segment's other two objects, the log
+//! and the indexes.
 
 mod blocks;
 mod json;
@@ -18,7 +19,7 @@ use crate::{
 use blocks::Blocks;
 use json::{ChunkIndex, Document, Metadata, SegmentIndexes};
 
-/// Maximum size of a manifest in bytes. A larger object is damaged.
+/// Maximum size of a manifest in bytes. A larger object is considered corrupt.
 pub const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 /// Maximum size of the object with the indexes, in bytes. A manifest that states more is refused. A segment
 /// of 2 GiB with nothing but aborted transactions stays below it.
@@ -33,13 +34,13 @@ pub struct Manifest {
     /// `None` unless the segment is compressed.
     blocks: Option<Blocks>,
     pub(crate) layout: Layout,
-    /// Early versions of the plug-in did not write these facts.
+    /// `None` for early versions of the plug-in, which did not write this metadata.
     segment: Option<RemoteSegment>,
     generation: Option<Generation>,
 }
 
 impl Manifest {
-    /// Returns the JSON for a segment whose batches are stored unchanged. `indexes` is its second object.
+    /// Returns the manifest of a segment whose batches are stored unchanged, with the index object `indexes`.
     pub fn encode(
         segment: &RemoteSegment,
         indexes: &EncodedIndexes,
@@ -56,10 +57,11 @@ impl Manifest {
         serde_json::to_vec(&document).expect("all keys are texts or numbers").into()
     }
 
-    /// Checks the number of the manifest `name`.
+    /// Checks the format version of the manifest `name`.
     ///
     /// # Errors
-    /// A text with the remedy, if the format is newer. Damage is no error.
+    /// A message with the remedy, if the format is newer than this release supports. A corrupt object is not
+    /// an error here.
     pub fn check_format(name: &str, json: &[u8]) -> Result<(), String> {
         #[derive(serde::Deserialize)]
         struct Number {
@@ -95,22 +97,23 @@ impl Manifest {
         })
     }
 
-    /// Returns the facts about the segment, for a restore. `has_no_aborts` follows from the indexes.
+    /// Returns the segment's metadata, for a restore. `has_no_aborts` is derived from the size of the
+    /// transaction index.
     ///
     /// # Errors
-    /// If the manifest lacks them.
+    /// If the manifest does not include the metadata.
     pub fn segment(&self) -> Result<RemoteSegment, FormatError> {
         self.segment
             .clone()
             .ok_or_else(|| FormatError("the manifest lacks the segment's metadata".to_owned()))
     }
 
-    /// Returns the generation of the owner that has copied the segment. `None` if Kafka has copied it.
+    /// Returns the generation of the bucket owner that uploaded the segment. `None` if Kafka uploaded it.
     pub fn generation(&self) -> Option<Generation> {
         self.generation
     }
 
-    /// True if nothing in the manifest belongs to another segment.
+    /// True if the manifest is consistent with `segment`, as far as it has metadata to compare.
     pub(crate) fn describes(&self, segment: &RemoteSegment) -> bool {
         let is_same = |own: &RemoteSegment| {
             own.id == segment.id && own.partition == segment.partition && own.offsets == segment.offsets
@@ -146,7 +149,7 @@ impl Manifest {
     /// [`stored_range`](Self::stored_range). Copies nothing unless the segment is compressed.
     ///
     /// # Errors
-    /// If `stored` has another length, or cannot be decompressed to the expected one.
+    /// If `stored` has the wrong length, or does not decompress to the expected length.
     pub fn unpack(&self, plain: Range<u64>, stored: Bytes) -> Result<Bytes, FormatError> {
         require(
             plain.start <= plain.end && plain.end <= self.log_bytes(),
@@ -155,7 +158,7 @@ impl Manifest {
         let Range { start, end } = self.stored_range(plain.clone());
         if stored.len() as u64 != end - start {
             return Err(FormatError(format!(
-                "the range {start}..{end} has come with {} bytes",
+                "the range {start}..{end} returned {} bytes",
                 stored.len()
             )));
         }

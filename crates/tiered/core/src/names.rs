@@ -5,15 +5,15 @@ use ottla_types::{Offset, TopicId, TopicPartitionId, show_id};
 
 use crate::{FormatError, RemoteSegment, SegmentId, require};
 
-/// End of a manifest's name.
+/// Suffix of a manifest's name.
 const MANIFEST: &str = ".rsm-manifest";
 /// Number of digits of the base offset in a name.
 const OFFSET_DIGITS: usize = 20;
 /// Length of a topic id in a name.
 const ID_CHARACTERS: usize = 22;
-/// Tag of the key prefix in the plug-in's custom bytes.
+/// Tag of the key prefix in the plug-in's custom metadata.
 const PREFIX_TAG: u32 = 1;
-/// Tag of the name between prefix and suffix in the plug-in's custom bytes.
+/// Tag of the name between prefix and suffix in the plug-in's custom metadata.
 const KEY_TAG: u32 = 2;
 
 /// Names of the objects of a segment, below the bucket's prefix.
@@ -28,18 +28,19 @@ pub struct ObjectNames {
 }
 
 impl ObjectNames {
-    /// Returns the names of a segment's objects. They include `prefix`, unless [`RemoteSegment::custom`] has
-    /// another.
+    /// Returns the names of a segment's objects. They begin with `prefix`, unless [`RemoteSegment::custom`]
+    /// overrides it.
     ///
     /// # Errors
-    /// If the custom bytes are malformed, or name an object outside of the bucket.
+    /// If the custom metadata is malformed, or names an object outside of the bucket.
     pub fn of(prefix: &str, segment: &RemoteSegment) -> Result<Self, FormatError> {
         let custom = CustomNames::parse(segment.custom.as_deref().unwrap_or_default()).ok_or_else(|| {
             FormatError("the segment's custom metadata is not from Aiven's plug-in".to_owned())
         })?;
         let key = custom.key.map_or_else(|| usual_key(segment), str::to_owned);
         let stem = format!("{}{key}", custom.prefix.unwrap_or(prefix));
-        // The configured prefix is trusted.
+        // Validate only the part that comes from the segment's metadata, because the configured prefix is
+        // trusted.
         let foreign = if custom.prefix.is_some() { &stem } else { &key };
         let is_inside = foreign.split('/').all(|part| !matches!(part, "" | "." | ".."));
         require(
@@ -63,7 +64,8 @@ impl ObjectNames {
         format!("{}{}", self.manifest.trim_end_matches(MANIFEST), crate::scan::MARKER)
     }
 
-    /// Returns the names that may be deleted with a segment. Clients can write the custom bytes.
+    /// Like [`Self::of`], but also checks that the objects belong to the segment. Clients can write the
+    /// custom metadata, and must not be able to make a broker delete arbitrary objects.
     ///
     /// # Errors
     /// As [`Self::of`]. Also if the names lack the topic's id, or lack both `prefix` and the segment's id.
@@ -76,22 +78,23 @@ impl ObjectNames {
     }
 }
 
-/// Returns the common beginning of the names of a topic's objects, with the final slash.
+/// Returns the name prefix of a topic's objects, with a trailing slash.
 pub fn topic_prefix(prefix: &str, topic: &str, id: TopicId) -> String {
     format!("{prefix}{topic}-{id}/")
 }
 
-/// Returns the common beginning of the names of all backups of compacted topics, with the final slash.
+/// Returns the name prefix of all backups of compacted topics, with a trailing slash.
 pub fn all_compacted_prefix(prefix: &str) -> String {
     format!("{prefix}ottla-logs/")
 }
 
-/// Returns the common beginning of the names of a compacted topic's backup, with the final slash.
+/// Returns the name prefix of one compacted topic's backup, with a trailing slash.
 pub fn compacted_prefix(prefix: &str, id: TopicId) -> String {
     format!("{}{id}/", all_compacted_prefix(prefix))
 }
 
-/// Returns the directory of a partition, and the name after which its segments from `base` on are listed.
+/// Returns the directory of a partition, and the name after which a listing must start to find the segments
+/// from `base` on.
 pub fn segments_from(prefix: &str, topic: &str, id: TopicPartitionId, base: Offset) -> (String, String) {
     let directory = format!("{}{}/", topic_prefix(prefix, topic, id.topic), id.partition);
     let first = format!("{directory}{base:0OFFSET_DIGITS$}");
@@ -131,7 +134,7 @@ fn usual_key(segment: &RemoteSegment) -> String {
     format!("{topic}{partition}/{base:0OFFSET_DIGITS$}-{id}")
 }
 
-/// The names in the plug-in's custom bytes (`custom.metadata.fields.include`).
+/// The names in the plug-in's custom metadata (`custom.metadata.fields.include`).
 #[derive(Default)]
 struct CustomNames<'a> {
     prefix: Option<&'a str>,

@@ -1,6 +1,9 @@
 //! Decides which cluster owns a bucket (docs/adr/0039).
 //!
-//! Each change of the owner adds a [`Claim`] with the next generation. The highest one counts.
+//! A restored cluster has the same topic ids as the original, so if both were running, each would delete
+//! objects that the other needs. To prevent that, a bucket has a single owner. Each change of ownership adds
+//! a [`Claim`] object with the next generation number, and the claim with the highest generation names the
+//! current owner.
 
 mod heartbeat;
 #[cfg(test)]
@@ -19,43 +22,44 @@ use uuid::Uuid;
 pub use self::heartbeat::{CloneWatch, Clones, Heartbeat, heartbeat_interval_ms, silence_ms};
 use crate::format::numbered_json;
 
-/// Maximum size of a claim or a heartbeat in bytes. A larger object is damaged.
+/// Maximum size of a claim or a heartbeat in bytes. A larger object is considered corrupt.
 pub const MAX_OBJECT_BYTES: u64 = 64 << 10;
 
-/// Beginning of a drill's cluster id. These characters are nine bytes in Base64, so the id stays a UUID.
+/// Prefix of the cluster id of a restore test. These characters encode exactly nine bytes in Base64, so the
+/// id is still a valid UUID.
 const DRILL: &str = "ottla-drill-";
 
 /// Number of a claim. The first one is 1.
 pub type Generation = u32;
 
-/// True if the cluster is a restore drill, which must never write to the bucket.
+/// True if the cluster is a restore test, which must never write to the bucket.
 pub fn is_drill(cluster_id: &str) -> bool {
     cluster_id.starts_with(DRILL)
 }
 
-/// Returns the cluster id for a new drill.
+/// Returns the cluster id for a new restore test.
 pub fn drill_id(random: Uuid) -> String {
     format!("{DRILL}{}", &show_id(random)[DRILL.len()..])
 }
 
-/// An object in the owner's directory.
+/// An object in the directory `ottla-owner/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Object {
     /// A [`Claim`], which never changes.
     Claim(Generation),
     /// The newest [`Heartbeat`] of a broker.
     Heartbeat(Generation, NodeId),
-    /// An empty object that stops all deletions, because the owner's metadata went back.
+    /// An empty object that suspends all deletions, because the owner's metadata was rolled back.
     Hold(Generation),
 }
 
 impl Object {
-    /// Returns the common beginning of the names, with the final slash.
+    /// Returns the name prefix of these objects, with a trailing slash.
     pub fn directory(prefix: &str) -> String {
         format!("{prefix}ottla-owner/")
     }
 
-    /// Returns the whole name.
+    /// Returns the object's full name.
     pub fn name(self, prefix: &str) -> String {
         let directory = Self::directory(prefix);
         match self {
@@ -65,7 +69,7 @@ impl Object {
         }
     }
 
-    /// Parses a whole name. `None` for other objects.
+    /// Parses a full name. `None` for other objects.
     pub fn parse(prefix: &str, name: &str) -> Option<Self> {
         let mut words = name.rsplit('/').next()?.split('-');
         let kind = words.next()?;
@@ -80,7 +84,7 @@ impl Object {
     }
 }
 
-/// One incarnation of a cluster. Each format and each restore begins another.
+/// Identifies one incarnation of a cluster. Formatting or restoring a cluster begins a new incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's id, which a restore keeps.
@@ -123,18 +127,19 @@ impl Claim {
         numbered_json(&document)
     }
 
-    /// Parses the JSON. `None` if it is damaged.
+    /// Parses the JSON. `None` if it is corrupt.
     pub fn decode(json: &[u8]) -> Option<Self> {
         let ClaimDocument { cluster_id, incarnation, parent } = serde_json::from_slice(json).ok()?;
         Some(Self { identity: Identity { cluster_id, incarnation: incarnation.parse().ok()? }, parent })
     }
 }
 
-/// All claims of a bucket. `None` stands for a damaged claim.
+/// All claims of a bucket. `None` stands for a corrupt claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims(pub BTreeMap<Generation, Option<Claim>>);
 
-/// The generations that have written the logs of one incarnation. The default admits all segments.
+/// The ancestry of one incarnation, which tells which generations wrote its logs and which belong to other
+/// branches. The default admits all segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     incarnations: Vec<TopicId>,
@@ -142,8 +147,9 @@ pub struct History {
 }
 
 impl History {
-    /// True unless a segment of this generation is known to belong to another history. Manifests from Kafka
-    /// have no generation. A lost claim must not hide records.
+    /// True unless segments of this generation are known to belong to another branch. Segments without a
+    /// generation, which Kafka uploaded, are admitted. So are those of an unknown generation, because a lost
+    /// claim must not hide records.
     pub fn admits(&self, generation: Option<Generation>) -> bool {
         generation.is_none_or(|generation| !self.foreign.contains(&generation))
     }
@@ -160,7 +166,7 @@ impl Claims {
         self.0.keys().next_back().copied()
     }
 
-    /// Returns the highest claim, unless it is damaged.
+    /// Returns the claim with the highest generation, unless it is corrupt.
     pub fn owner(&self) -> Option<&Claim> {
         self.0.values().next_back()?.as_ref()
     }
@@ -173,12 +179,12 @@ impl Claims {
     /// Returns the generation in which a cluster owns the bucket.
     ///
     /// # Errors
-    /// A text with the remedy, if the cluster is not the owner.
+    /// A message with the remedy, if the cluster is not the owner.
     pub fn generation_of(&self, identity: &Identity) -> Result<Generation, String> {
         let reason = match self.0.last_key_value() {
             Some((generation, Some(claim))) if claim.identity == *identity => return Ok(*generation),
             Some((_, Some(claim))) => format!("the bucket belongs to {}, not to {identity}", claim.identity),
-            Some((generation, None)) => format!("{} is damaged", Object::Claim(*generation).name("")),
+            Some((generation, None)) => format!("{} is corrupt", Object::Claim(*generation).name("")),
             None => "the bucket has no owner".to_owned(),
         };
         Err(format!(
@@ -187,7 +193,8 @@ impl Claims {
         ))
     }
 
-    /// Returns the generation with which the owner has taken over the logs of another incarnation.
+    /// Returns the generation in which the owner took over the logs of another incarnation. `None` if the
+    /// owner did not start from a restore.
     pub fn restore_of_owner(&self) -> Option<Generation> {
         let owner = &self.owner()?.identity;
         let mut intact = self.0.iter().filter_map(|(generation, claim)| Some((*generation, claim.as_ref()?)));
@@ -203,8 +210,9 @@ impl Claims {
         }
     }
 
-    /// Returns the generation that a running cluster continues. A cluster whose catalog was created again
-    /// is known only by its id. A damaged claim may have been its own.
+    /// Returns the generation whose logs a running cluster continues. If its `__remote_log_metadata` was
+    /// recreated, the cluster has a new incarnation and is matched by its cluster id alone. If the newest
+    /// claim is corrupt, it is used because it may have been the cluster's own.
     pub fn continued_by(&self, own: &Identity) -> Option<Generation> {
         if self.owner().is_none() || is_drill(&own.cluster_id) {
             return self.newest();
@@ -227,7 +235,7 @@ impl Claims {
         let mut history = History::default();
         let mut next = last;
         for (generation, claim) in self.0.iter().rev() {
-            // A damaged or missing claim counts as a child of the claim before it.
+            // A corrupt or missing claim is treated as a child of the preceding claim.
             let Some(claim) = claim else { continue };
             if next.is_some_and(|next| *generation <= next) {
                 history.incarnations.push(claim.identity.incarnation);

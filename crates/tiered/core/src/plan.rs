@@ -1,7 +1,8 @@
-//! Decisions of a partition's leader: the next copy, the log start, and the segments to delete.
+//! The decisions of a tiered partition's leader: which segment to upload next, where retention moves the log
+//! start, and which remote segments to delete.
 //!
-//! A replaced leader may still decide, and its writes may arrive late. So each rule is safe for every leader
-//! that there ever was, and for every outdated catalog.
+//! A deposed leader may still be making these decisions, and its writes may arrive late. Each rule must
+//! therefore be safe when any former leader applies it, and with any outdated catalog.
 
 use std::{ops::Range, sync::Arc};
 
@@ -20,12 +21,12 @@ pub struct LocalLog<'a> {
     pub lineage: &'a Lineage,
     /// The log's segments on disk, in ascending order. The last one is active.
     pub segments: &'a [StoredSegment],
-    /// Only records before this offset are copied.
+    /// Only records before this offset are uploaded.
     pub last_stable_offset: Offset,
 }
 
-/// Delay of a copy (KIP-1241). A sealed segment is copied when it reaches one of the limits. A negative limit
-/// does not apply. Without any limit, the segment is copied at once.
+/// How long an upload is delayed (KIP-1241). A sealed segment is uploaded when it reaches one of the limits.
+/// A negative limit does not apply, and if neither applies, the segment is uploaded at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopyLag {
     /// Age of the segment's newest record, in ms.
@@ -50,8 +51,8 @@ impl LocalLog<'_> {
     }
 }
 
-/// Estimates the size of a part of a segment. Segments of different leaders overlap, and no record may count
-/// twice.
+/// Estimates the size of a part of a segment, in proportion to its offsets. This avoids counting records
+/// twice where segments of different leaders overlap.
 fn share_of(size: u64, whole: &Range<Offset>, part: Range<Offset>) -> u64 {
     let [whole, part] = [whole, &part].map(|range| u128::try_from(range.end - range.start).unwrap_or(0));
     (u128::from(size) * part).checked_div(whole).map_or(size, |share| share as u64)
@@ -59,7 +60,7 @@ fn share_of(size: u64, whole: &Range<Offset>, part: Range<Offset>) -> u64 {
 
 impl CopyLag {
     fn is_over(self, segment: &StoredSegment, later: &[StoredSegment], now: Millis) -> bool {
-        // A timestamp in the future must not hold back the copy.
+        // A timestamp in the future must not hold back the upload.
         let age = now.0.saturating_sub(segment.newest.0);
         let is_old = self.ms >= 0 && !(0..self.ms).contains(&age);
         let is_far = |limit| later.iter().map(|segment| segment.size).sum::<u64>() >= limit;
@@ -68,15 +69,16 @@ impl CopyLag {
 }
 
 impl Segments {
-    /// Returns the base offset of the local segment to copy next, at the wall clock `now`.
+    /// Returns the base offset of the local segment to upload next. `now` is the wall-clock time.
     pub fn next_copy(&self, log: &LocalLog<'_>, lag: CopyLag, now: Millis) -> Option<Offset> {
         let (segment, later) = log.segments_from(self.copied_end(log.lineage)).split_first()?;
         let is_stable = later.first()?.base <= log.last_stable_offset;
         (is_stable && lag.is_over(segment, later, now)).then_some(segment.base)
     }
 
-    /// Returns the log start after retention, at the wall clock `now`. Only copied records expire. The limit
-    /// in bytes counts remote segments, and local ones that are not copied yet.
+    /// Returns the log start offset after applying retention at the wall-clock time `now`. Only uploaded
+    /// records expire. The size limit covers the remote segments and the local ones that are not uploaded
+    /// yet.
     pub fn retained_start(&self, log: &LocalLog<'_>, limits: RetentionLimits, now: Millis) -> Offset {
         let log_start = self.start_after_deleted(log.lineage);
         let log_end = log.lineage.log_end;
@@ -84,7 +86,7 @@ impl Segments {
         let mut end = log_start;
         let copied_end = self.copied_end(log.lineage);
         let most_bytes = self.bytes(SegmentState::CopyFinished) + log.bytes_from(copied_end);
-        // Overlaps count twice here, so the true excess is not greater.
+        // This is an upper bound on the excess, because overlapping segments are counted twice.
         let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| most_bytes.checked_sub(limit));
         for link in self.links(log.lineage, log_start).take_while(|link| link.offsets.start < copied_end) {
             let entry = link.entry;
@@ -97,7 +99,8 @@ impl Segments {
             segments.push(StoredSegment { base, size, newest: Millis(entry.max_timestamp) });
             let is_old = limits.ms >= 0 && now.0.saturating_sub(entry.max_timestamp) > limits.ms;
             if excess.is_none() && !is_old && size > 0 {
-                // This segment stays, so the later ones do not matter. Most looks end at the first segment.
+                // This segment is retained, so the later ones do not matter. Most calls stop here at the
+                // first segment.
                 break;
             }
         }
@@ -109,8 +112,8 @@ impl Segments {
         whole.expired(limits, now).map_or(log_start, |expired| expired.log_start)
     }
 
-    /// Returns the first offset after the segments that an earlier leader has deleted. This replica may not
-    /// have heard of that leader's log start. Its own records stay.
+    /// Returns the log start offset after skipping the segments that an earlier leader has deleted, since
+    /// this replica may not have learned of that leader's log start. Local records are never skipped.
     fn start_after_deleted(&self, log: &Lineage) -> Offset {
         let limit = self.deleted_end().min(log.local_start);
         let mut start = log.log_start;
@@ -124,11 +127,11 @@ impl Segments {
         if end < limit { limit } else { start }
     }
 
-    /// Returns the segments whose deletion the leader of `leader_epoch` starts, oldest first. The log start
-    /// must be on disk.
+    /// Returns the segments that the leader of `leader_epoch` should start deleting, oldest first. The log
+    /// start offset must already be persisted.
     ///
-    /// A copy that began before `abandoned_before` counts as failed. It may still finish, and replicas may
-    /// then rely on it. So it is deleted only if other segments have its records.
+    /// An upload that began before `abandoned_before` is considered failed. It could still finish, and
+    /// replicas could then rely on it, so it is deleted only if other segments hold its records.
     pub fn obsolete(
         &self,
         log: &Lineage,
@@ -150,14 +153,15 @@ impl Segments {
         let failed =
             self.copying().filter(|segment| segment.started < abandoned_before && is_replaced(segment));
         let failed = failed.map(|segment| (segment, SegmentState::CopyStarted));
-        // A later leader may have other records at the same offsets.
+        // Leave segments with later epochs alone, because a later leader may have different records at the
+        // same offsets.
         let is_known =
             |segment: &RemoteSegment| segment.epochs.iter().all(|(epoch, _)| *epoch <= leader_epoch);
         expired.chain(failed).filter(|(segment, _)| is_known(segment)).collect()
     }
 
-    /// True if an [`obsolete`](Self::obsolete) segment has live records, and its deletion has not begun. It
-    /// stays if its objects are whole, because a drill may read it.
+    /// True if an [`obsolete`](Self::obsolete) segment has unexpired records and its deletion has not begun.
+    /// Such a segment is kept if its objects are intact, because a restore test may be reading it.
     pub fn stays_if_whole(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
         let is_live = segment.offsets.end > log.log_start && segment.shared_end(log) == segment.offsets.end;
         is_live && self.state(segment.id).is_some_and(|state| state < SegmentState::DeleteStarted)

@@ -22,13 +22,14 @@ const ADDED: u8 = 0;
 /// Type of [`Record::Changed`].
 const CHANGED: u8 = 1;
 
-/// The broker in a record that tells nothing about the log: a retirement, or a segment that is given up.
+/// The broker id in records that imply nothing about the log's offsets: a retirement, or the placeholder for
+/// a corrupt segment that a restore has discarded.
 pub(crate) const NO_BROKER: NodeId = -1;
 
-/// One fact about a remote segment.
+/// A record of `__remote_log_metadata`, which describes one event in the life of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// A copy has started.
+    /// The upload of a segment has started.
     Added(RemoteSegment),
     /// The state of a segment has changed.
     Changed(Change),
@@ -61,8 +62,9 @@ impl Record {
         Self::Changed(Change { id, topic: Arc::clone(&segment.topic), partition, state, custom, broker, at })
     }
 
-    /// Returns the record that starts the deletion of a segment which the log start has not passed. Later
-    /// leaders then do not take a gap before that segment for deleted records.
+    /// Returns the record that starts the deletion of a segment which the log start has not passed. Unlike an
+    /// ordinary deletion, it does not advance the catalog's deleted end, so later leaders do not mistake a
+    /// gap before the segment for deleted records.
     pub fn retirement(segment: &RemoteSegment, at: Millis) -> Self {
         Self::change(segment, SegmentState::DeleteStarted, NO_BROKER, at)
     }
@@ -219,7 +221,7 @@ fn check_partition(topic: &str, partition: i32) -> Result<(), FormatError> {
     require(partition >= 0, "the segment has a negative partition number")
 }
 
-/// Checks the facts from a record or a manifest.
+/// Validates the segment metadata from a record or a manifest.
 pub(crate) fn check_segment(segment: &RemoteSegment) -> Result<(), FormatError> {
     check_partition(&segment.topic, segment.partition.partition)?;
     require(segment.offsets.start >= 0 && !segment.offsets.is_empty(), "the segment has impossible offsets")?;

@@ -1,4 +1,10 @@
-//! Rules of a leader that compares its log and the catalog with the bucket (docs/adr/0041).
+//! The rules by which a leader compares its log and the catalog with the bucket, and repairs them
+//! (docs/adr/0041).
+//!
+//! The bucket holds the only copy of old records. A replica that led with a shorter log would reuse their
+//! offsets, so an elected replica that may be behind remains a pending leader until it has been compared with
+//! the bucket; see [`plan`]. The catalog can also lose segments whose objects still exist. Leaders find these
+//! in a periodic scrub and add them again.
 
 mod held;
 mod schedule;
@@ -19,20 +25,21 @@ use crate::{
     scan::{Scan, SegmentObjects},
 };
 
-/// The next step of a held replica.
+/// The next step of a pending leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     /// The replica leads with its own log.
     Lead,
-    /// The replica needs a leader epoch above this one. Its new records would otherwise pass for old ones.
+    /// The replica needs a leader epoch above this one, which has been used before. Its new records could
+    /// otherwise be mistaken for old ones.
     SkipEpochs(LeaderEpoch),
-    /// The replica gives up its local log, and leads after this segment.
+    /// The replica discards its local log, and leads from the end of this segment.
     ContinueAfter(&'a RemoteSegment),
-    /// The empty replica leads from this offset on. The copied records are deleted, but consumers still have
-    /// their offsets.
+    /// The replica is empty and leads from this offset. The uploaded records have been deleted, but their
+    /// offsets must not be reused because consumers still refer to them.
     StartAt(Offset),
-    /// The bucket stands in for the lost first files, up to this segment. The leader would delete their
-    /// copies otherwise.
+    /// The replica has lost its oldest local segments, and serves their records from the remote segments up
+    /// to this one. As the leader, it would otherwise delete those remote segments.
     AttachHead(&'a RemoteSegment),
     /// The replica moves its log start to this offset, its first one on disk, and then leads. It has lost its
     /// oldest local segments, and the remote ones are deleted, so it starts later like a log without tiering.
@@ -58,11 +65,12 @@ fn next_step<'a>(
     }
 }
 
-/// Returns the segment with the last copied record before the local log, which has lost its files from
-/// `lost_start` on. The offsets between that segment and the local log are lost.
+/// For a log that has lost its local files from `lost_start` on, returns the remote segment with the last
+/// uploaded record before the remaining local log. Any offsets between that segment and the local log are
+/// lost.
 ///
-/// The epochs of these files are lost, too. So the latest leader wins whose records fit before the local
-/// ones.
+/// The epochs of the lost files are unknown too, so this chooses the segment of the latest leader whose
+/// records can precede the local ones.
 fn segment_before<'a>(
     log: &Lineage,
     lost_start: Offset,
@@ -72,7 +80,8 @@ fn segment_before<'a>(
     let ranked = whole.iter().filter_map(|one| {
         let end = one.offsets.end.min(log.local_start);
         let epoch = one.epoch_of(end - 1)?;
-        // Offsets before the lost files were copied, so an operator may bring their objects back.
+        // The segment must reach `lost_start`. Earlier offsets were uploaded, so if their objects are
+        // missing, an operator may still restore them.
         let fits = one.offsets.start < end && lost_start <= end && epoch <= local_epoch;
         fits.then_some(((end == log.local_start, epoch, end), one))
     });
@@ -84,8 +93,8 @@ fn position(segment: &RemoteSegment) -> (LeaderEpoch, Offset) {
     (segment.epoch_of(segment.offsets.end - 1).unwrap_or(-1), segment.offsets.end)
 }
 
-/// True if the segment has newer records than the log. A later leader wins over a longer log, as in a
-/// restore.
+/// True if the segment has newer records than the log. As in a restore, a higher leader epoch takes
+/// precedence over a higher end offset.
 pub fn is_behind(log: &Lineage, segment: &RemoteSegment) -> bool {
     let is_older = match log.epochs.epoch_of(log.log_end - 1) {
         Some(epoch) => (epoch, log.log_end) < position(segment),
@@ -94,8 +103,8 @@ pub fn is_behind(log: &Lineage, segment: &RemoteSegment) -> bool {
     is_older && segment.offsets.end > log.log_start
 }
 
-/// Returns a gap of the bucket in which the local log has undeleted records. The replica has their only
-/// copy, so it must not give up its log.
+/// Returns a gap in the remote segments for which the local log has undeleted records. The replica then has
+/// the only copy of these records, so it must not discard its log.
 fn gap_with_local_records<'a>(
     log: &Lineage,
     gaps: &'a [Range<Offset>],
@@ -104,7 +113,7 @@ fn gap_with_local_records<'a>(
     gaps.iter().find(|gap| gap.start.max(log.local_start).max(deleted_end) < gap.end.min(log.log_end))
 }
 
-/// Returns the offsets for which the log can only rely on remote segments such as this one.
+/// Returns the offsets of the segment that belong to the log but are no longer on local disk.
 fn remote_part(log: &Lineage, segment: &RemoteSegment) -> Range<Offset> {
     segment.offsets.start.max(log.log_start)..segment.shared_end(log).min(log.local_start)
 }
@@ -114,20 +123,22 @@ fn remote_part(log: &Lineage, segment: &RemoteSegment) -> Range<Offset> {
 pub enum Remedy {
     /// The log does not use the segment.
     Ignore,
-    /// The leader copies its local segments with these base offsets, and only then deletes the old segment.
-    /// A gap in between would let the next leader move the log start behind it.
+    /// The leader uploads the local segments with these base offsets again, and only then deletes the old
+    /// remote segment. In the opposite order there would be a temporary gap, and the next leader could move
+    /// the log start past it.
     CopyAgain(Vec<Offset>),
     /// Only an operator can bring back the records.
     Alert,
 }
 
 impl Segments {
-    /// Returns the first remote offset of the log that no segment has.
+    /// Returns the first offset between the log start and the local log start that no remote segment holds.
     pub fn remote_gap(&self, log: &Lineage) -> Option<Offset> {
         self.first_gap(log, log.log_start..log.local_start)
     }
 
-    /// Returns the first remote offsets of the log that no segment has, and that no leader has deleted.
+    /// Returns the first range of offsets below the local log start that no remote segment holds, although no
+    /// leader has deleted it.
     pub fn undeleted_gap(&self, log: &Lineage) -> Option<Range<Offset>> {
         let from = self.deleted_end().max(log.log_start).min(log.local_start);
         let start = self.first_gap(log, from..log.local_start)?;
@@ -140,10 +151,11 @@ impl Segments {
         !offsets.is_empty() && self.first_gap(log, offsets).is_some()
     }
 
-    /// Returns the records that enter scanned segments into the catalog. `broker` writes them in this order,
-    /// at the wall clock `now`.
+    /// Returns the records that add scanned segments to the catalog. `broker` must write them in this order.
+    /// `now` is the wall-clock time.
     ///
-    /// Only segments that fill a gap become readable. The others count as abandoned copies, and expire so.
+    /// Only segments that fill a gap become readable. The others are added as abandoned uploads, and expire
+    /// like those.
     pub fn missing_records(&self, log: &Lineage, scan: &Scan, broker: NodeId, now: Millis) -> Vec<Record> {
         let mut records = Vec::new();
         let mut enter = |segment: &RemoteSegment, states: &[SegmentState]| {
@@ -163,7 +175,8 @@ impl Segments {
             }
         }
         for segment in &scan.marked {
-            // The deletion of a finished copy moves the log start, which must not pass a live segment.
+            // Deleting a finished segment advances the log start, so mark this one as finished only if no
+            // live segment precedes it.
             if segment.offsets.start < first_live && self.is_needed(log, segment) {
                 enter(segment, &[SegmentState::CopyFinished, SegmentState::DeleteStarted]);
             } else {
@@ -183,16 +196,17 @@ impl Segments {
         let stored = local.segments_from(used.start);
         let (holding, later) = stored.split_at(stored.partition_point(|one| one.base < used.end));
         let is_stable = later.first().is_some_and(|next| next.base <= local.last_stable_offset);
-        // A gap before a deleted segment would count as deleted, with all segments before that gap.
+        // Do not upload again while the log has a gap. Deleting the old segment would make the gap, and all
+        // segments before it, count as deleted.
         if used.start < log.local_start || !is_stable || self.remote_gap(log).is_some() {
             return Remedy::Alert;
         }
         Remedy::CopyAgain(holding.iter().map(|one| one.base).collect())
     }
 
-    /// Returns the objects that the catalog cannot name, and that no log needs: parts of failed copies, and
-    /// expired segments that are damaged or foreign. Objects stay unless they were written before
-    /// `abandoned_before`, by the store's clock.
+    /// Returns the objects that cannot be added to the catalog and that no log needs: leftovers of failed
+    /// uploads, and expired segments that are corrupt or belong to another history. Only objects written
+    /// before `abandoned_before`, by the store's clock, are returned.
     pub fn unused<'a>(
         &self,
         log: &Lineage,
@@ -201,7 +215,7 @@ impl Segments {
         abandoned_before: Millis,
     ) -> Vec<&'a SegmentObjects> {
         if self.remote_gap(log).is_some() {
-            // An operator may still rescue records from the parts.
+            // An operator may still be able to recover the missing records from the leftovers.
             return Vec::new();
         }
         let copied_end = self.copied_end(log);

@@ -15,7 +15,7 @@ pub(crate) const PLAIN_MANIFEST: &str = include_str!("../tests/samples/plain.rsm
 /// The batches in compressed blocks of 200 bytes.
 pub(crate) const ZSTD: &[u8] = include_bytes!("../tests/samples/zstd.batches");
 pub(crate) const ZSTD_MANIFEST: &str = include_str!("../tests/samples/zstd.rsm-manifest");
-/// Custom bytes with a size, the prefix `old/` and the key `x/y`.
+/// Custom metadata with a size, the prefix `old/` and the key `x/y`.
 pub(crate) const CUSTOM: &[u8] = b"\x03\x00\x03\x80\x89\x0f\x01\x05\x05old/\x02\x04\x04x/y";
 
 pub(crate) fn segment() -> RemoteSegment {

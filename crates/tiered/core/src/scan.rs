@@ -1,4 +1,5 @@
-//! The segments of a partition as the bucket shows them, without the catalog.
+//! Reconstructs the segments of a partition from a listing of the bucket and their manifests, without the
+//! catalog.
 
 mod chain;
 #[cfg(test)]
@@ -18,13 +19,13 @@ use crate::{
     require,
 };
 
-/// End of the name of the empty object that marks a segment as deleted.
+/// Suffix of the empty object that marks a segment as deleted.
 pub const MARKER: &str = ".deleted";
 
 /// The listed objects of one segment. Any of them may be missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentObjects {
-    /// The whole name of the objects, without the suffix.
+    /// The full name of the objects, without the suffix.
     pub stem: String,
     /// The segment's base offset.
     pub base: Offset,
@@ -36,9 +37,9 @@ pub struct SegmentObjects {
     pub indexes: Option<u64>,
     /// Size of the manifest in bytes.
     pub manifest: Option<u64>,
-    /// The store's clock at which the segment was marked as deleted.
+    /// The store's time at which the segment was marked as deleted.
     pub marked: Option<Millis>,
-    /// The store's clock at the last write of the batches, the indexes or the manifest.
+    /// The store's time of the last write to the batches, the indexes or the manifest.
     pub modified: Millis,
 }
 
@@ -53,8 +54,8 @@ impl SegmentObjects {
         ObjectNames::with_stem(&self.stem)
     }
 
-    /// Returns the catalog's entry for a damaged segment that a restore leaves out. As an unfinished copy,
-    /// the segment keeps its objects until the log start passes its base offset.
+    /// Returns a placeholder catalog entry for a corrupt segment that a restore leaves out. It is entered as
+    /// an unfinished upload, so its objects are kept until the log start passes its base offset.
     pub fn given_up(&self, topic: Arc<str>, partition: TopicPartitionId) -> RemoteSegment {
         RemoteSegment {
             id: self.id,
@@ -102,7 +103,8 @@ fn check_size(name: &str, listed: Option<u64>, expected: u64) -> Result<(), Form
 pub struct Listing(BTreeMap<String, SegmentObjects>);
 
 impl Listing {
-    /// Adds an object with its size in bytes and the store's clock. Ignores names that no segment has.
+    /// Adds an object with its size in bytes and its modification time. Ignores objects that do not belong to
+    /// a segment.
     pub fn add(&mut self, name: &str, size: u64, modified: Millis) {
         let Some((stem, _)) = name.rsplit_once('.') else { return };
         let names = ObjectNames::with_stem(stem);
@@ -133,18 +135,19 @@ impl Listing {
     }
 }
 
-/// Segments whose manifests were read. A marked segment that is partly deleted is in none of the lists.
+/// Segments classified by their manifests. A segment that is marked as deleted and partly removed is in none
+/// of the lists.
 #[derive(Debug, Default)]
 pub struct Scan {
-    /// Whole segments of this cluster's history.
+    /// Intact segments of this cluster's history.
     pub intact: Vec<RemoteSegment>,
-    /// Whole segments of this history that are marked as deleted.
+    /// Intact segments of this history that are marked as deleted.
     pub marked: Vec<RemoteSegment>,
     /// Segments that a cluster outside of this history has written.
     pub foreign: Vec<RemoteSegment>,
-    /// Segments that cannot be read, each with a sentence that names the object.
+    /// Segments that cannot be read, each with a message that names the object.
     pub damaged: Vec<(SegmentObjects, String)>,
-    /// The store's clock at the last copy that names no owner, as those of Kafka.
+    /// The store's time of the last upload whose manifest names no owner, as is the case for Kafka's uploads.
     pub last_unowned_copy: Option<Millis>,
 }
 
@@ -173,13 +176,13 @@ impl Scan {
     /// Adds a segment that cannot be read, unless it is marked as deleted.
     pub fn add_damaged(&mut self, objects: &SegmentObjects, why: &str) {
         if objects.marked.is_none() {
-            let text = format!("the segment of {} is damaged: {why}", objects.names().manifest);
+            let text = format!("the segment of {} is corrupt: {why}", objects.names().manifest);
             self.damaged.push((objects.clone(), text));
         }
     }
 
-    /// Returns the log start after the marked segments at the head of a log that has begun at `log_start`.
-    /// Failed copies are marked too, so the result hides no record of an intact segment.
+    /// Advances `log_start` past the segments at the start of the log that are marked as deleted. Failed
+    /// uploads are marked too, so the result never passes a record of an intact segment.
     pub fn start_after_marked(&self, log_start: Offset) -> Offset {
         let live = self.intact.iter().filter(|one| one.offsets.end > log_start);
         let limit = live.map(|one| one.offsets.start).min().unwrap_or(Offset::MAX);

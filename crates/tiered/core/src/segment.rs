@@ -1,4 +1,4 @@
-//! A copy of a log segment in the bucket.
+//! The metadata of a remote segment, which is a log segment that has been uploaded to the bucket.
 
 use std::{ops::Range, sync::Arc};
 
@@ -7,11 +7,11 @@ use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;
 
-/// Random id of one attempt to copy a segment.
+/// Random id of one attempt to upload a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId(pub Uuid);
 
-/// State of a remote segment, with Kafka's numbers. It only moves on to later states.
+/// State of a remote segment, numbered as in Kafka. A segment only ever moves to a later state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SegmentState {
     /// Some of the segment's objects may exist.
@@ -24,7 +24,7 @@ pub enum SegmentState {
     DeleteFinished = 3,
 }
 
-/// Facts about a remote segment.
+/// The metadata of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteSegment {
     /// The id.
@@ -43,11 +43,12 @@ pub struct RemoteSegment {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// True if it is known to have no marker of an aborted transaction.
     pub has_no_aborts: bool,
-    /// Custom metadata of the plug-in that has copied the segment. It can rename the segment's objects.
+    /// Custom metadata from the plug-in that uploaded the segment. It can override the names of the segment's
+    /// objects.
     pub custom: Option<Bytes>,
-    /// The broker that has copied it.
+    /// The broker that uploaded it.
     pub broker: NodeId,
-    /// Wall clock at which the copy began.
+    /// Wall-clock time at which the upload began.
     pub started: Millis,
 }
 
@@ -61,8 +62,9 @@ impl RemoteSegment {
     /// Returns the offset up to which the segment has the same records as a log. That is the segment's base
     /// offset if they share none.
     ///
-    /// One leader has written all records of an epoch. So two logs are equal up to any offset that has the
-    /// same epoch in both. After an unclean election, only the beginning of a segment may be left.
+    /// All records of an epoch are written by one leader, so two logs are equal up to any offset that has the
+    /// same epoch in both. After an unclean election, only the beginning of a segment may still be part of
+    /// the log.
     pub fn shared_end(&self, log: &Lineage) -> Offset {
         shared_end(&self.epochs, &self.offsets, log)
     }

@@ -1,4 +1,9 @@
-//! Decides when objects leave the bucket: only on evidence, and after a grace period (docs/adr/0040).
+//! Decides when objects are deleted from the bucket (docs/adr/0040).
+//!
+//! The bucket holds the only copy of old records, a broker's metadata can be outdated, and operators make
+//! mistakes. A deletion therefore needs positive evidence, such as an applied record that removes the topic,
+//! and not just the topic's absence from the metadata. The deletion is first recorded in a small marker
+//! object, and the data is removed only after a grace period.
 
 mod segments;
 #[cfg(test)]
@@ -16,7 +21,8 @@ pub use self::{
 };
 use crate::{RemoteSegment, SegmentId, SegmentState, Segments};
 
-/// The time for which deleted objects stay. Only the store's clock counts, because a node's may be wrong.
+/// The grace period for which deleted objects are kept. It is measured by the store's clock, because a node's
+/// clock may be wrong.
 #[derive(Clone, Copy, Debug)]
 pub struct Grace {
     /// Length in ms.
@@ -36,25 +42,26 @@ impl Grace {
         self.is_off() || self.store_now.is_some_and(|now| now.0.saturating_sub(since.0) >= self.ms)
     }
 
-    /// Returns the limits that apply in a cluster that was restored at the store's time `restored_at`.
-    /// Retention waits for one period. Otherwise it could pass the restored position of a group that is not
-    /// back yet, and `auto.offset.reset=latest` would skip all later records.
+    /// Returns the retention limits that apply in a cluster that was restored at the store's time
+    /// `restored_at`. Retention is suspended for one grace period after a restore. Otherwise the log start
+    /// could pass the restored position of a group that has not reconnected yet, and
+    /// `auto.offset.reset=latest` would then skip all later records.
     pub fn retention(self, limits: RetentionLimits, restored_at: Option<Millis>) -> RetentionLimits {
         if restored_at.is_none_or(|at| self.is_over(at)) { limits } else { RetentionLimits::NONE }
     }
 }
 
-/// The times of the markers that a leader has seen beside the deleted segments of one partition.
+/// A leader's cache of the times at which the deletion markers of one partition's segments were written.
 #[derive(Clone, Debug, Default)]
 pub struct Markers(BTreeMap<SegmentId, Millis>);
 
 impl Markers {
-    /// Notes the store's time of a segment's marker.
+    /// Records the store's time of a segment's marker.
     pub fn note(&mut self, id: SegmentId, at: Millis) {
         self.0.insert(id, at);
     }
 
-    /// True if a segment whose deletion has started may lose its objects.
+    /// True if the objects of a segment whose deletion has started may be removed now.
     pub fn allows_deletion(&self, id: SegmentId, grace: Grace) -> bool {
         grace.is_off() || self.0.get(&id).is_some_and(|at| grace.is_over(*at))
     }
@@ -79,8 +86,9 @@ impl Markers {
 }
 
 impl Segments {
-    /// Returns the offset up to which a replica may delete local records, because verified segments have them
-    /// all. Also returns the first `most` segments before `wanted` that need a check.
+    /// Returns the offset, at most `wanted`, up to which a replica may delete local records because verified
+    /// remote segments hold them all. Also returns up to `most` segments before `wanted` that still have to
+    /// be verified.
     pub fn verified_end(
         &self,
         log: &Lineage,
@@ -90,7 +98,7 @@ impl Segments {
     ) -> (Offset, Vec<Arc<RemoteSegment>>) {
         let mut end = log.local_start;
         let mut unverified = Vec::new();
-        // Reads use the same segments.
+        // Verify the same segments that reads will use.
         for found in self.chain(log, end).take_while(|found| found.offsets.start < wanted) {
             if !is_verified(found.segment.id) {
                 unverified.push(found.segment);
@@ -104,14 +112,14 @@ impl Segments {
         (end.min(wanted), unverified)
     }
 
-    /// Returns the finished copies, and those that began before `abandoned_before`. The catalog must name the
-    /// objects of other copies until no write of them can arrive any more.
+    /// Returns the finished uploads, and the unfinished ones that began before `abandoned_before`. More
+    /// recent uploads must stay in the catalog for as long as a write of their objects can still arrive.
     fn settled(&self, abandoned_before: Millis) -> impl Iterator<Item = Arc<RemoteSegment>> {
         self.finished().chain(self.copying().filter(move |segment| segment.started < abandoned_before))
     }
 
-    /// Returns the copies of replaced leaders that end after the log, and whose records are older
-    /// than `expired_before`. The log start of a quiet partition would never pass them.
+    /// Returns the segments of deposed leaders that end beyond the log end, and whose records are older than
+    /// `expired_before`. In an idle partition, the log start would never pass them.
     pub fn outlived(
         &self,
         log: &Lineage,

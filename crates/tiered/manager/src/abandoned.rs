@@ -1,7 +1,8 @@
-//! Keeps an abandoned copy until its records expire, if its objects are whole.
+//! Keeps an abandoned upload until its records expire, if its objects are intact.
 //!
-//! A drill cannot tell such a copy from a finished one, so it may depend on it. The copy stays unfinished in
-//! the catalog. Kafka would count its bytes twice, and would prefer it to a longer segment.
+//! A restore test sees only the bucket, where such an upload looks like a finished one, so it may depend on
+//! it. The upload is nevertheless left unfinished in the catalog, because Kafka would otherwise count its
+//! bytes twice and prefer it to a longer segment.
 
 use std::{mem, sync::Arc};
 
@@ -15,11 +16,11 @@ use crate::{
     verify::{VerifyError, verify},
 };
 
-/// Removes the copies from `obsolete` that must stay.
+/// Removes from `obsolete` the abandoned uploads that must be kept.
 ///
 /// # Errors
-/// The reason why a copy was not checked. The remaining segments may be deleted all the same, also if the
-/// future is dropped.
+/// The reason why an upload could not be checked. The segments left in `obsolete` are still safe to delete,
+/// as they are if the future is dropped.
 pub(crate) async fn spare_whole(
     shared: &JobContext,
     replica: &Replica,
@@ -37,7 +38,7 @@ pub(crate) async fn spare_whole(
         match verify(&shared.bucket, &segment).await {
             Ok(()) => {
                 shared.whole_copies.lock().insert(segment.id);
-                info!("The interrupted copy of {} is whole. It stays until it expires", describe(&segment));
+                info!("The interrupted upload of {} is intact, so it stays until expiry", describe(&segment));
             }
             Err(VerifyError::NotWhole(_)) => obsolete.push(segment),
             Err(VerifyError::Store(error)) => return Err(error.to_string()),

@@ -1,4 +1,4 @@
-//! Copies one segment to the bucket.
+//! Uploads one segment to the bucket.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -22,10 +22,11 @@ use crate::{
     shared::{JobContext, Leadership, NO_DISK, local},
 };
 
-/// Longest sleep of a copy above the quota, in ms. Then it checks the quota again, which may have changed.
+/// Longest sleep in ms of an upload that exceeds the quota. It then checks again, because the quota may have
+/// changed.
 const MAX_QUOTA_SLEEP_MS: i64 = 500;
 
-/// Seals the active segment at `base`, so that it can be copied.
+/// Rolls the active segment at `base`, so that it can be uploaded.
 ///
 /// # Errors
 /// The reason with the remedy.
@@ -37,16 +38,16 @@ pub(crate) fn roll(leadership: &Leadership, base: Offset) -> Result<(), String> 
     })
 }
 
-/// The reason for a copy.
+/// The reason for an upload.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// The segment is copied if it is still the next one.
+    /// A regular upload, which is skipped if the segment is no longer the next one.
     Next,
-    /// The bucket has lost an earlier copy.
+    /// The bucket has lost the objects of an earlier upload.
     Again,
 }
 
-/// Copies the segment at `base`.
+/// Uploads the segment at `base`, and records its progress in `__remote_log_metadata`.
 ///
 /// # Errors
 /// The reason with the remedy.
@@ -68,14 +69,15 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
         if leadership.lasts() {
             shared.probe.require();
         }
-        // A later leader may find the manifest, and continue after this segment.
+        // Once the manifest may exist, keep the objects, because a later leader may find it and continue
+        // after this segment.
         if !has_manifest {
             discard(shared, &segment).await;
         }
         return Err(reason);
     }
-    // A restore that fences this cluster later finds the manifest. An earlier one may have found it too, so
-    // the objects stay after a refusal.
+    // Confirm ownership again, so that any restore that fences this cluster afterwards finds the manifest. An
+    // earlier restore may have found it too, so the objects are kept even if the confirmation fails.
     leadership.run(shared.owner.confirm()).await?;
     // Replicas may rely on the objects from here on, even if the write seems to fail.
     let finished = Record::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
@@ -85,13 +87,13 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
         if state.is_some() && shared.metadata.resets() == resets {
             discard(shared, &segment).await;
         }
-        return Err("the segment was deleted during its copy. It is copied again".to_owned());
+        return Err("the segment was deleted during its upload. It will be uploaded again".to_owned());
     }
     counts.copy_bytes.add(segment.size.into());
     let name = leadership.replica.name();
     let last = segment.offsets.end - 1;
     let ms = shared.clock.ticks().since(began);
-    info!("Copied offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
+    info!("Uploaded offsets {base} to {last} of {name} to the bucket: {} bytes in {ms} ms", segment.size);
     Ok(())
 }
 
@@ -99,12 +101,12 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
 async fn probe_store(leadership: &Leadership) -> Result<(), String> {
     let shared = &leadership.shared;
     let _turn = leadership.run(shared.probe.turn()).await?;
-    // The probe outlasts the leadership, so that its object is deleted.
+    // The probe continues even if the leadership ends, so that it deletes its object.
     shared.probe.pass(&shared.bucket, shared.replicas.node(), shared.stopped()).await
 }
 
-/// Returns the segment at `base` and the facts about its copy. `None` if it is not the next one. May wait for
-/// the disk.
+/// Returns the local segment at `base` and the metadata for its upload, or `None` if it is no longer the next
+/// one to upload. May block on disk I/O.
 fn prepare(
     leadership: &Leadership,
     base: Offset,
@@ -113,7 +115,7 @@ fn prepare(
     let Leadership { shared, replica, epoch, .. } = leadership;
     let log = leadership.log()?;
     let now = shared.clock.wall();
-    // The driver has checked the lag.
+    // The driver has already checked the copy lag.
     let next = shared.metadata.with(replica.id(), |all| all.next_copy(&local(&log), CopyLag::default(), now));
     if purpose == Purpose::Next && next.ok_or(NOT_READY)? != Some(base) {
         return Ok(None);
@@ -133,7 +135,7 @@ fn prepare(
         broker: shared.replicas.node(),
         started: now,
     };
-    // Such a copy would not count, and would be repeated forever.
+    // Such a segment would not count as uploaded, and would be uploaded again forever.
     if segment.shared_end(&log.lineage) != segment.offsets.end {
         return Err(format!("the log has no leader epoch for offset {base}. Let another replica lead"));
     }
@@ -164,7 +166,8 @@ async fn upload(
     leadership.run(async { Box::pin(objects).await.map_err(|error| error.to_string()) }).await
 }
 
-/// Passes the verified batches to the upload and to the indexes. Waits for the disk and for the bucket.
+/// Reads and verifies the segment's batches, passes them to the upload, and builds the indexes. Blocks on the
+/// disk and the bucket.
 fn read_into(
     leadership: &Leadership,
     source: &SegmentCopy,
@@ -191,7 +194,7 @@ fn read_into(
     }
 }
 
-/// Waits until copies are within their quota (KIP-956), and counts `bytes`.
+/// Waits until uploads are within their quota (KIP-956), and then counts `bytes` against it.
 async fn take_quota(shared: &JobContext, bytes: usize) {
     loop {
         let config = shared.replicas.config();
@@ -203,15 +206,15 @@ async fn take_quota(shared: &JobContext, bytes: usize) {
     }
 }
 
-/// Deletes the objects of a copy that no replica can rely on. The store may still complete a write that has
-/// timed out. So the segment stays in the catalog, and expiry deletes its objects again later.
+/// Deletes the objects of an upload that no replica can rely on. The store may still complete a write that
+/// has timed out, so the segment stays in the catalog, and expiry deletes its objects again later.
 async fn discard(shared: &JobContext, segment: &RemoteSegment) {
     tokio::select! {
         biased;
         () = shared.stopped() => {}
-        deleted = Box::pin(expiry::delete_objects(shared, segment, "its copy was given up")) => {
+        deleted = Box::pin(expiry::delete_objects(shared, segment, "its upload was abandoned")) => {
             if let Err(reason) = deleted {
-                debug!("The objects of a failed copy stay for now: {reason}");
+                debug!("Cannot delete the objects of a failed upload yet: {reason}");
             }
         }
     }

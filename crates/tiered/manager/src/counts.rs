@@ -17,33 +17,34 @@ pub struct Counts {
     pub cache_hits: Counter,
     /// Reads that have needed a download.
     pub cache_misses: Counter,
-    /// Downloads that wait for their turn.
+    /// Downloads that are queued.
     pub pending_reads: Gauge,
-    /// Downloads that run.
+    /// Downloads in progress.
     pub running_reads: Gauge,
-    /// Objects that were found missing or damaged.
+    /// Objects that were found missing or corrupt.
     pub damaged: Counter,
-    /// Reads that the fetch quota has left without records.
+    /// Reads that returned no records because of the fetch quota.
     pub fetch_throttled: Counter,
     /// Tiered replicas whose remote segments are not known yet.
     pub unready_partitions: Gauge,
-    /// Deleted topics in their grace period that this broker looks after.
+    /// Deleted topics in their grace period for which this broker is responsible.
     pub deleted_topics: Gauge,
-    /// Missing or untiered topics whose objects stay, because no deletion is known.
+    /// Missing or untiered topics whose objects are kept, because there is no evidence of a deletion.
     pub orphaned_topics: Gauge,
     /// 1 while this broker must not change the bucket, because its cluster is not the owner.
     pub not_owner: Gauge,
-    /// 1 while this broker deletes nothing, because a clone runs or the metadata went back.
+    /// 1 while deletions are suspended, because a clone of this broker is running or the metadata was rolled
+    /// back.
     pub deletions_held: Gauge,
-    /// Replicas that keep local segments, because this broker cannot verify their copies.
+    /// Replicas that keep local segments, because this broker cannot verify the remote ones.
     pub unverified_partitions: Gauge,
-    /// Elected replicas that wait for a comparison with the bucket.
+    /// Pending leaders: elected replicas that are waiting for their logs to be compared with the bucket.
     pub held_partitions: Gauge,
     /// Leaders that were behind the bucket, and have continued after it.
     pub resumed_partitions: Counter,
-    /// Segments that leaders need, and that their last scrubs have not found. A gap counts as one.
+    /// Segments that leaders need, but did not find in their last scrubs. A gap counts as one.
     pub missing_segments: Gauge,
-    /// Segments that a scrub has entered into the catalog, or has had copied again.
+    /// Segments that a scrub has added to the catalog or uploaded again.
     pub repaired_segments: Counter,
     topics: Mutex<Topics>,
 }
@@ -64,19 +65,19 @@ pub struct TopicCounts {
     pub fetch_bytes: Counter,
     /// Failed remote reads.
     pub fetch_errors: Counter,
-    /// Attempts to copy a segment.
+    /// Attempts to upload a segment.
     pub copy_requests: Counter,
-    /// Bytes of copied segments.
+    /// Bytes of uploaded segments.
     pub copy_bytes: Counter,
-    /// Failed attempts to copy a segment.
+    /// Failed attempts to upload a segment.
     pub copy_errors: Counter,
     /// Attempts to delete a segment.
     pub delete_requests: Counter,
     /// Failed attempts to delete segments.
     pub delete_errors: Counter,
-    /// Attempts of followers to start from the bucket.
+    /// Attempts by followers to build their epochs and producer state from the bucket.
     pub aux_requests: Counter,
-    /// Failed attempts of followers to start from the bucket.
+    /// Failed attempts by followers to build their epochs and producer state from the bucket.
     pub aux_errors: Counter,
 }
 
@@ -116,7 +117,7 @@ impl Counts {
         self.topics.lock().by_name.clone().into_iter().collect()
     }
 
-    /// Returns the sums of all topics since the start.
+    /// Returns the totals of all topics since startup.
     #[must_use]
     pub fn total(&self) -> TopicCounts {
         let topics = self.topics.lock();
@@ -126,7 +127,7 @@ impl Counts {
         total
     }
 
-    /// Removes the unused counters of topics that do not exist. The sums keep their values.
+    /// Removes the unused counters of topics that no longer exist. Their values remain in the totals.
     pub(crate) fn forget_deleted(&self, exists: impl Fn(&str) -> bool) {
         let mut topics = self.topics.lock();
         let Topics { by_name, deleted } = &mut *topics;
@@ -140,18 +141,19 @@ impl Counts {
     }
 }
 
-/// State of copying and expiry, for one partition or for several that this broker leads.
+/// State of uploads and expiry, for one or several partitions that this broker leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Sealed segments that are not copied yet.
+    /// Sealed segments that are not uploaded yet.
     pub copy_lag: Amount,
     /// Remote segments that must be deleted.
     pub delete_lag: Amount,
     /// Remote segments in any state.
     pub remote: Amount,
-    /// Time in ms for which the oldest uncopied record has waited. A new leader estimates it by timestamps.
+    /// Time in ms for which the oldest record has been waiting for its upload. A new leader estimates this
+    /// from record timestamps.
     pub uncopied_ms: i64,
-    /// Time in ms for which a copy has been due without a break.
+    /// Time in ms for which an upload has been continuously due.
     pub behind_ms: i64,
 }
 

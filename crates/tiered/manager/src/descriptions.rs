@@ -1,7 +1,8 @@
 //! Keeps a description of each tiered or compacted topic in the bucket, for a restore and an undelete.
 //!
-//! Each leader makes sure that a description exists before it copies. Only the topic's first leader updates
-//! the description, because the defaults of brokers may differ.
+//! Each partition leader makes sure that a description exists before it uploads. Only the topic's first
+//! leader, the leader of the lowest partition that has one, updates an existing description. Brokers may have
+//! different defaults, and would otherwise keep overwriting each other.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,12 +25,14 @@ use crate::{
     shared::{Inputs, JobContext},
 };
 
-/// Time in ms for which a stored description is trusted. Then it is read back.
+/// Time in ms for which a stored description is trusted before it is read again.
 const READ_BACK_MS: i64 = 3_600_000;
-/// Pause in ms after a pass over the topics. Changes of the metadata wait that long.
+/// Pause in ms after a pass over the topics, which delays the handling of metadata changes by at most this
+/// time.
 const PAUSE_MS: i64 = 500;
 
-/// Reads the description of a topic, or returns its damage. `None` if it does not exist.
+/// Reads the description of a topic. Returns `None` if it does not exist, and the inner error if it is
+/// corrupt.
 ///
 /// # Errors
 /// If the store fails, or the description has a newer format.
@@ -49,7 +52,7 @@ pub fn read(
             Err(error) if error.has_wrong_size() => Err(FormatError("it has a wrong size".to_owned())),
             Err(error) => return Err(error),
         };
-        Ok(Some(decoded.map_err(|why| FormatError(format!("{name} is damaged: {why}")))))
+        Ok(Some(decoded.map_err(|why| FormatError(format!("{name} is corrupt: {why}")))))
     })
 }
 
@@ -117,7 +120,8 @@ fn is_first_leader(shared: &JobContext, topic: &Topic) -> bool {
     leaders.find(|leader| *leader != NO_LEADER) == Some(shared.replicas.node())
 }
 
-/// Makes sure that the bucket describes a topic. Makes no request if that is known.
+/// Makes sure that the bucket has a description of the topic. Makes no request if that was confirmed
+/// recently.
 ///
 /// # Errors
 /// If the store fails, or this cluster does not own it.
@@ -132,13 +136,13 @@ pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), Strin
     }
     let wanted = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
     let stored = read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
-    let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. It is written again")).ok());
+    let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. Rewriting it")).ok());
     if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.says_the_same(&wanted)) {
         shared.owner.confirm().await?;
         if stored.is_some() && !shared.replicas.has_session() {
-            return Err("this broker has no session. Check its link to the controllers".to_owned());
+            return Err("this broker has no session. Check its connection to the controllers".to_owned());
         }
-        // Metadata that went back must not replace newer settings.
+        // Metadata that was rolled back must not overwrite newer settings.
         let is_held = stored.is_some() && shared.owner.hold().is_some();
         if is_held || shared.replicas.image().topic_by_id(id).is_none() {
             return Ok(());
@@ -158,7 +162,10 @@ pub(crate) async fn run(shared: &JobContext) {
     loop {
         if let Err(reason) = update_all(shared).await {
             if trouble.warns(shared.clock.ticks()) {
-                warn!("Cannot describe a tiered topic, so it could come back with older settings: {reason}");
+                warn!(
+                    "Cannot update a tiered topic's description in the bucket, so a restore or an undelete \
+                     could use outdated settings: {reason}"
+                );
             }
             failures = failures.saturating_add(1);
             sleep(millis(shared.backoff_ms(failures).max(PAUSE_MS))).await;
@@ -183,7 +190,8 @@ async fn update_all(shared: &JobContext) -> Result<(), String> {
     let mut due = Vec::new();
     {
         let mut known = shared.descriptions.0.lock();
-        // Another first leader may change a description, so its check must not outlive the role.
+        // Forget a cached check when this broker gains or loses the role of first leader, because another
+        // first leader may change the description.
         known.retain(|id, (inputs, _)| {
             image
                 .topic_by_id(*id)

@@ -1,7 +1,8 @@
-//! Looks at the tiered partitions that this broker leads, and starts their jobs.
+//! Schedules the upload, expiry and scrub jobs of the tiered partitions that this broker leads.
 //!
-//! One task does this for all partitions. Each pass reads only their published views. The rules run for a
-//! partition after a roll, an election or a job, and otherwise every `remote.log.manager.task.interval.ms`.
+//! One task does this for all partitions, so each pass reads only their published views. A partition is
+//! evaluated in full after a segment roll, an election or the end of a job, and otherwise every
+//! `remote.log.manager.task.interval.ms`.
 
 mod tracked;
 
@@ -28,26 +29,26 @@ use crate::{
     shared::{JobContext, Leadership},
 };
 
-/// Longest time between two passes, in ms. A roll is noticed within it.
+/// Longest time between two passes in ms, and thus the longest delay before a roll is noticed.
 const TICK_MS: i64 = 1000;
 
-/// Shortest time between two passes. Events within it share a pass.
+/// Shortest time between two passes, so that events in quick succession share a pass.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Longest wait of a shutdown for jobs that use the disk. Then the logs close anyway.
+/// How long a shutdown waits for jobs that use the disk. After that, the logs are closed anyway.
 const LAST_JOBS: Duration = Duration::from_secs(2);
 
-/// Time in ms for which a copy may be due without a break. Then a warning is logged.
+/// Time in ms for which an upload may be continuously due before a warning is logged.
 const LAGGING_MS: i64 = 10 * 60_000;
 
-/// The end of a job. The error is the reason with the remedy.
+/// The outcome of a job. An error states the reason and the remedy.
 type Done = (TopicPartitionId, JobKind, Result<(), String>);
 
 /// The jobs of one kind.
 #[derive(Default)]
 struct Lane {
-    /// Partitions that wait for a free place, each once. The order keeps a busy partition from starving
-    /// others.
+    /// Partitions that are waiting for a free job slot, each at most once. First-in, first-out order keeps a
+    /// busy partition from starving the others.
     queue: VecDeque<TopicPartitionId>,
     running: usize,
     trouble: WarnEachMinute,
@@ -57,7 +58,7 @@ struct Driver {
     shared: Arc<JobContext>,
     /// The image that `tracked` was made from.
     image: Arc<Image>,
-    /// The tiered replicas, and former ones with jobs.
+    /// The tiered replicas, and formerly tiered or removed ones that still have jobs.
     tracked: HashMap<TopicPartitionId, Tracked>,
     lanes: [Lane; JobKind::ALL.len()],
     jobs: JoinSet<Done>,
@@ -101,7 +102,7 @@ pub(crate) async fn run(shared: Arc<JobContext>, reader: Arc<Reader>) {
 }
 
 impl Driver {
-    /// Looks at the partitions that need it, and starts jobs. Returns the time of the next look.
+    /// Evaluates the partitions that are due, and starts jobs. Returns the time of the next pass.
     fn pass(&mut self, now: Millis) -> Millis {
         self.follow_image();
         let Self { shared, tracked, lanes, .. } = self;
@@ -132,7 +133,7 @@ impl Driver {
         next_tick(next, config.remote.task_interval_ms)
     }
 
-    /// Finds the tiered replicas again if the image has changed.
+    /// Updates the set of tiered replicas if the image has changed.
     fn follow_image(&mut self) {
         let image = self.shared.image.get();
         if Arc::ptr_eq(&image, &self.image) {
@@ -195,34 +196,35 @@ impl Driver {
             JobKind::Scrub => {}
         }
         if lane.trouble.warns(now) {
-            warn!("{} has failed for {name}, and is tried again: {reason}", kind.name());
+            warn!("{} has failed for {name}, and will be retried: {reason}", kind.name());
         }
     }
 
-    /// Logs a lagging copy, and the end of problems.
+    /// Warns about a lagging upload, and logs when earlier problems have ended.
     fn report(&mut self, now: Millis) {
         self.shared.counts.missing_segments.set(self.shared.scrubs.missing() as i64);
         for kind in JobKind::ALL {
             let fails = self.tracked.values().any(|one| one.jobs[kind as usize].failures > 0);
             if !fails && self.lanes[kind as usize].trouble.ends() {
-                info!("{} does not fail any more", kind.name());
+                info!("{} works again", kind.name());
             }
         }
         let behind = self.tracked.values().filter_map(|one| Some((now.since(one.behind_since?), one)));
         match behind.filter(|(ms, _)| *ms >= LAGGING_MS).max_by_key(|(ms, _)| *ms) {
             Some((ms, one)) if self.lagging.warns(now) => warn!(
-                "The copy of {} to the bucket has lagged for {} minutes, so its disk may fill up. {}",
+                "Uploads of {} to the bucket have lagged for {} minutes, so its disk may fill up. {}",
                 one.replica.name(),
                 ms / 60_000,
                 lag_remedy(one.unstable_from())
             ),
-            None if self.lagging.ends() => info!("No copy to the bucket lags any more"),
+            None if self.lagging.ends() => info!("Uploads to the bucket are no longer lagging"),
             _ => {}
         }
     }
 }
 
-/// Rounds a time down to a tick. All partitions share the ticks, because each pass visits them all.
+/// Rounds a time down to a tick. All partitions are aligned to the same ticks, because each pass visits them
+/// all.
 fn last_tick(at: Millis, interval_ms: i64) -> Millis {
     at.plus(-at.0.rem_euclid(interval_ms.clamp(1, TICK_MS)))
 }
@@ -232,11 +234,12 @@ fn next_tick(at: Millis, interval_ms: i64) -> Millis {
     last_tick(at.plus(interval_ms.clamp(1, TICK_MS) - 1), interval_ms)
 }
 
-/// Returns the remedy for a lagging copy. `unstable_from` is the last stable offset, if the copy awaits it.
+/// Returns the remedy for a lagging upload. `unstable_from` is the last stable offset, if the upload is
+/// waiting for it to advance.
 fn lag_remedy(unstable_from: Option<Offset>) -> String {
     match unstable_from {
         Some(offset) => format!(
-            "It waits for the open transaction at offset {offset}, or for the in-sync replicas. \
+            "They wait for the open transaction at offset {offset}, or for the in-sync replicas. \
              Find the producer with kafka-transactions describe-producers, and end its transaction"
         ),
         None => "Check the store, remote.log.manager.copier.thread.pool.size and \
@@ -245,7 +248,7 @@ fn lag_remedy(unstable_from: Option<Offset>) -> String {
     }
 }
 
-/// Does a job. The end of the leadership is no failure.
+/// Runs a job. Losing the leadership does not count as a failure.
 async fn perform(leadership: &Leadership, work: Work) -> Result<(), String> {
     if !leadership.lasts() {
         return Ok(());

@@ -19,7 +19,7 @@ use crate::{
     shared::{JobContext, Leadership, NO_DISK, describe, local},
 };
 
-/// Applies a rule of the sweep for the leader of `leader_epoch`.
+/// Calls `rule` with a [`Sweep`] for the leader of `leader_epoch`.
 pub(crate) fn decide<T>(
     shared: &JobContext,
     segments: &Segments,
@@ -31,7 +31,8 @@ pub(crate) fn decide<T>(
     rule(Sweep { segments, leader_epoch, abandoned_before, is_whole })
 }
 
-/// Returns the work of an expiry, with the started deletions that are due.
+/// Returns the new log start and the segments to delete, including those whose deletion has already started
+/// and is due to continue.
 pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog) -> Expiry {
     let limits = shared.grace().retention(log.retention, shared.owner.restored_at());
     let now = shared.clock.earliest();
@@ -54,13 +55,13 @@ pub(crate) fn due(shared: &JobContext, segments: &Segments) -> Vec<Arc<RemoteSeg
 /// The reason with the remedy.
 pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
-    // Outdated settings must not move the log start either.
+    // Confirm before moving the log start, because outdated settings must not cause that either.
     leadership.run(shared.owner.confirm_deletions()).await?;
     let mut obsolete = block_in_place(|| -> Result<_, String> {
         let log = leadership.log()?;
         let plan = shared.metadata.with(replica.id(), |segments| plan(shared, segments, &log));
         let Expiry { log_start, obsolete } = plan.ok_or(NOT_READY)?;
-        // An unchanged log start may not be on disk yet either.
+        // Do this even if the log start is unchanged, because it may not have been persisted yet.
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
@@ -111,7 +112,7 @@ pub(crate) async fn delete(
     finish(shared, &over, why).await
 }
 
-/// Announces the deletion of segments. A failed announcement is sent again while `is_wanted` returns true.
+/// Writes the `DeleteStarted` records of segments. A failed write is retried while `is_wanted` returns true.
 pub(crate) async fn start(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
@@ -123,7 +124,7 @@ pub(crate) async fn start(
 /// Writes a segment's marker unless it exists. Returns the store's time of the marker.
 async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result<Millis, String> {
     let bucket = &shared.bucket;
-    // Without usable names, no object is deleted, so there is nothing to wait for.
+    // Without usable names, no object will be deleted, so no grace period is needed.
     let Ok(names) = ObjectNames::for_deletion(bucket.prefix(), segment) else { return Ok(Millis(0)) };
     let marker = names.marker();
     if let Some(found) = bucket.head(&marker).await.map_err(|error| error.to_string())? {
@@ -138,7 +139,8 @@ async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result
         .ok_or_else(|| format!("the new object {marker} is missing. Check the store"))
 }
 
-/// Deletes the objects of segments whose deletion is announced, and reports the end. `why` is for the log.
+/// Deletes the objects of segments whose deletion has started, and writes their `DeleteFinished` records.
+/// `why` is for the log.
 pub(crate) async fn finish(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
@@ -169,12 +171,12 @@ pub(crate) async fn delete_objects(
     match ObjectNames::for_deletion(shared.bucket.prefix(), segment) {
         Ok(names) => {
             let marker = names.marker();
-            // A restore takes a manifest as proof of the other objects.
+            // Delete the manifest first, because a restore takes it as proof that the other objects exist.
             let names = [&names.manifest, &names.indexes, &names.log, &marker].map(String::as_str);
             shared.bucket.delete(&names).await.map_err(|error| error.to_string())?;
             info!("Deleted the remote segment with {name}, because {why}");
         }
-        // Another attempt would fail too, and would hold back all later segments.
+        // Return no error, because a retry would fail too, and would hold back all later segments.
         Err(error) => warn!("The objects with {name} have no usable names ({error}). Delete them by hand"),
     }
     Ok(())

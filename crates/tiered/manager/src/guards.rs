@@ -1,4 +1,6 @@
-//! The guards of a node, with the users and trust stores that its files admit. No metadata record has them.
+//! Extends a node's guards, the settings that protect its data, with the PLAIN users and client trust stores
+//! that it accepts. These come from the node's files and are in no metadata record, so a restore can only
+//! compare them with those of the lost cluster.
 
 use std::{collections::BTreeSet, fs};
 
@@ -6,10 +8,11 @@ use ottla_config::{
     BrokerConfig, ClientAuth, KeyStoreConfig, SaslMechanism, SecurityProtocol, guards, kept::Values,
 };
 
-/// The key among a backup's guards. Its value has one line for each user and trust store.
+/// The key of this entry among a backup's guards. Its value has one line for each user and trust store.
 const KEY: &str = "admitted";
 
-/// Returns the guards for the bucket. They have no passwords. Reads the trust stores' files.
+/// Returns the guards to store in the bucket, which contain no passwords. Reads the files of the trust
+/// stores.
 #[must_use]
 pub fn of(config: &BrokerConfig) -> Values {
     let mut all = guards::of(config);
@@ -17,7 +20,8 @@ pub fn of(config: &BrokerConfig) -> Values {
     all
 }
 
-/// Returns a sentence for each way in which this configuration guards less than any of the `lost` nodes.
+/// Returns a sentence for each way in which this configuration protects the data less than any of the `lost`
+/// nodes did.
 #[must_use]
 pub fn weakened(lost: &[Values], config: &BrokerConfig) -> Vec<String> {
     let new = guards::of(config);
@@ -49,7 +53,7 @@ fn lines(config: &BrokerConfig) -> BTreeSet<String> {
     lines
 }
 
-/// Names a trust store by its contents. A checksum is enough, because it only has to reveal a mistake.
+/// Identifies a trust store by its contents. A CRC is enough, because it only has to reveal a mistake.
 fn describe(store: &KeyStoreConfig) -> String {
     let bytes = match (&store.certificates, &store.location) {
         (Some(text), _) => Ok(text.clone().into_bytes()),

@@ -1,19 +1,19 @@
-//! Tiered storage (KIP-405): copies segments to a bucket, reads them, and deletes them.
+//! Tiered storage (KIP-405): uploads segments to a bucket, reads them, and deletes them.
 //!
-//! The rules and formats are in `ottla-tiered-core`. This crate waits for the bucket, the disks and other
-//! brokers.
+//! The rules and formats are in `ottla-tiered-core`. This crate is the driver, which does the I/O with the
+//! bucket, the disks and other brokers.
 //!
-//! | Part | Task |
+//! | Module | Task |
 //! |---|---|
 //! | `metadata` | follows and writes `__remote_log_metadata` |
 //! | `owner` | confirms that this cluster owns the bucket |
-//! | `offload` | checks copies before a replica deletes its local segments |
-//! | `driver` | looks at the tiered partitions that this broker leads, and starts their jobs |
-//! | `copy` | copies one segment |
-//! | `probe` | holds back copies while the store fails |
+//! | `offload` | verifies remote segments before a replica deletes the local ones |
+//! | `driver` | schedules the jobs of the tiered partitions that this broker leads |
+//! | `copy` | uploads one segment |
+//! | `probe` | holds back uploads while the store is failing |
 //! | `expiry` | moves the log start, and deletes remote segments |
-//! | `sweep` | looks after the objects of topics that are deleted, missing, or not tiered any more |
-//! | `notices` | reads and writes the evidence of deleted topics |
+//! | `sweep` | cleans up the objects of topics that are deleted, missing, or no longer tiered |
+//! | `notices` | reads and writes the objects that record the deletion of a topic |
 //! | `descriptions` | keeps a description of each tiered or compacted topic in the bucket |
 //! | `scan` | finds the segments of a partition in the bucket, without the catalog |
 //! | `repair` | compares logs and the catalog with the bucket, and repairs them |
@@ -74,19 +74,19 @@ use self::{
 
 /// Parts of the broker that tiered storage needs.
 pub struct TieringParts {
-    /// The cluster's id. That of a restore drill makes the bucket read-only.
+    /// The cluster's id. If it is the id of a restore test, the bucket is opened read-only.
     pub cluster_id: Arc<str>,
     /// This broker's replica manager, which must not have an image yet.
     pub replicas: Arc<ReplicaManager>,
     /// The metadata that the replicas have applied.
     pub image: Arc<ImageCell>,
-    /// The way to the active controller.
+    /// Sends requests to the active controller.
     pub controller: ActiveController,
     /// Name of the listener at which other brokers serve `__remote_log_metadata`.
     pub listener: String,
     /// Settings for connections to that listener.
     pub peers: PeerOptions,
-    /// The backups from which replicas of compacted topics get lost records.
+    /// The backups from which replicas of compacted topics recover lost records.
     pub backups: Box<dyn CompactedBackups>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
@@ -156,8 +156,9 @@ impl Tiering {
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
     }
 
-    /// Tells the replicas which untiered topics of `image` the bucket describes. Call it before they get
-    /// their first image. Waits at most 2 s for the store.
+    /// Tells the replica manager which untiered topics of `image` have a description in the bucket, which
+    /// suggests that the metadata may be older than their tiering. Call it before the replicas get their
+    /// first image. Waits at most 2 s for the store.
     pub fn doubt_untiered<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let described = repair::untiered::described(&self.shared, image).await;
@@ -171,12 +172,13 @@ impl Tiering {
         &self.shared.bucket
     }
 
-    /// Asks for the creation of `__remote_log_metadata`, without which a cluster cannot own the bucket.
+    /// Requests the creation of `__remote_log_metadata`, without which a cluster cannot own the bucket.
     pub fn want_catalog(&self) {
         self.shared.metadata.want_topic();
     }
 
-    /// Makes sure that the bucket describes a topic. Makes no request if that is known.
+    /// Makes sure that the bucket has a description of the topic. Makes no request if that was confirmed
+    /// recently.
     ///
     /// # Errors
     /// The reason with the remedy: the store fails, or this cluster does not own it.
@@ -184,7 +186,7 @@ impl Tiering {
         Box::pin(descriptions::ensure(&self.shared, topic))
     }
 
-    /// Returns this broker's knowledge of the bucket's owner.
+    /// Returns the handle through which this broker confirms that its cluster owns the bucket.
     #[must_use]
     pub fn owner(&self) -> &Arc<Owner> {
         &self.shared.owner
@@ -208,7 +210,7 @@ impl Tiering {
         topics
     }
 
-    /// Gives up all copies and deletions. Call it before the logs close. Never waits for the bucket.
+    /// Cancels all uploads and deletions, without waiting for the bucket. Call it before the logs are closed.
     pub async fn stop(&self) {
         self.shared.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
@@ -220,12 +222,13 @@ impl Tiering {
 
 impl Drop for Tiering {
     fn drop(&mut self) {
-        // Copies on blocking threads do not end with their tasks.
+        // Uploads on blocking threads need this signal, because they do not end when their tasks are dropped.
         self.shared.stop.send_replace(true);
     }
 }
 
-/// Follows the metadata topic, creates it, and sweeps, until the broker stops.
+/// Creates, follows and snapshots `__remote_log_metadata`, and cleans up after deleted topics, until the
+/// broker stops.
 async fn run_beside_driver(shared: Arc<JobContext>) {
     let new_id = || shared.new_segment_id();
     tokio::select! {
@@ -237,10 +240,11 @@ async fn run_beside_driver(shared: Arc<JobContext>) {
     }
 }
 
-/// Writes heartbeats and checks copies, until the broker stops. A drill does neither.
+/// Writes heartbeats and topic descriptions, and verifies remote segments, until the broker stops. A restore
+/// test does none of this.
 async fn run_as_owner(shared: Arc<JobContext>) {
     if shared.owner.is_drill() {
-        info!("This cluster is a restore drill. It reads {}, and never writes there", shared.bucket);
+        info!("This cluster is a restore test (--drill). It reads {}, and never writes there", shared.bucket);
         return shared.stopped().await;
     }
     let JobContext { owner, bucket, image, metadata, replicas, counts, clock, .. } = &*shared;

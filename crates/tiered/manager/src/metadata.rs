@@ -1,7 +1,7 @@
 //! This broker's copy of `__remote_log_metadata`, and its writes to that topic.
 //!
-//! Each partition of the topic has a catalog of its own. So one partition can be read again after a
-//! truncation.
+//! Each partition of the topic has a catalog of its own, so that after a truncation only that partition has
+//! to be read again.
 
 mod follow;
 mod rewrite;
@@ -34,17 +34,18 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// Longest wait in ms for retries or for the catalog. Afterwards a write fails.
+/// How long a write retries, and how long it waits for the catalog to apply it, in ms. After that, the write
+/// fails.
 const TIMEOUT_MS: u16 = 15_000;
 
 /// Pause before a change is sent again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Reason of a failure while a partition's remote segments are unknown.
+/// The error message for an operation on a partition whose remote segments are not known yet.
 pub(crate) const NOT_READY: &str =
     "this broker has not read __remote_log_metadata yet. Check the leaders of that topic";
 
-/// The facts about all remote segments.
+/// The catalogs of all remote segments, and the writer for their topic.
 pub(crate) struct MetadataLog {
     replicas: Arc<ReplicaManager>,
     listener: String,
@@ -52,7 +53,7 @@ pub(crate) struct MetadataLog {
     producer: BatchWriter,
     clock: Arc<dyn Clock>,
     followed: RwLock<Arc<Followed>>,
-    /// Changes with the catalogs.
+    /// Signaled whenever a catalog changes.
     applied: watch::Sender<()>,
     /// Number of resets of the catalog.
     resets: AtomicU64,
@@ -74,13 +75,14 @@ struct Part {
     position: Position,
     /// The last applied batch.
     last: Option<BatchMark>,
-    /// True if the facts are from a snapshot, and the leader has not shown its last batch yet.
+    /// True if the catalog was loaded from a snapshot whose last batch has not been compared with the
+    /// leader's log yet.
     is_unverified: bool,
-    /// Number of applied records that no snapshot has.
+    /// Number of records applied since the last snapshot.
     unsaved: usize,
     /// Offset of the first batch with a record that this broker cannot use.
     first_skipped: Option<Offset>,
-    /// True if the partition was read to its end once.
+    /// True once the partition has been read to its end.
     is_ready: bool,
     /// Segments that the catalog treats as being deleted, though the topic does not say so yet.
     unconfirmed: HashSet<SegmentId>,
@@ -91,7 +93,7 @@ impl Followed {
         i32::try_from(self.parts.len()).unwrap_or(i32::MAX)
     }
 
-    /// Returns the number of the partition with the facts about `partition`.
+    /// Returns the index of the topic's partition that holds the records about `partition`.
     fn index_of(&self, partition: TopicPartitionId) -> Option<i32> {
         (!self.parts.is_empty()).then(|| metadata_partition(partition, self.count()))
     }
@@ -135,7 +137,8 @@ impl Part {
 }
 
 impl MetadataLog {
-    /// Creates a log that knows nothing. Other brokers are reached at `listener`, with the settings `peers`.
+    /// Creates an instance with no catalogs yet. Other brokers are reached at `listener`, with the settings
+    /// `peers`.
     pub(crate) fn new(
         replicas: Arc<ReplicaManager>,
         listener: String,
@@ -201,12 +204,13 @@ impl MetadataLog {
         self.applied.subscribe()
     }
 
-    /// Returns a number that changes when facts are dropped. A missing segment then need not be deleted.
+    /// Returns a counter that changes whenever a catalog is reset. If it has changed, a segment that has
+    /// disappeared from the catalog was not necessarily deleted.
     pub(crate) fn resets(&self) -> u64 {
         self.resets.load(Ordering::SeqCst)
     }
 
-    /// Returns the partition of the topic that has the facts about `partition`, and its leader.
+    /// Returns the topic's partition that holds the records about `partition`, and its leader.
     pub(crate) fn home_of(&self, partition: TopicPartitionId) -> Option<(TopicPartitionId, NodeId)> {
         let followed = self.followed();
         let home = TopicPartitionId { topic: followed.topic, partition: followed.index_of(partition)? };
@@ -219,8 +223,8 @@ impl MetadataLog {
         self.with_part(record.partition(), |part| part.has(record)) == Some(true)
     }
 
-    /// Applies the starts of deletions before they are written. A write can succeed long after its timeout,
-    /// so this broker must not rely on these segments again.
+    /// Applies `DeleteStarted` records to the catalog before they are written. A write can still succeed long
+    /// after it has timed out, so this broker must not rely on these segments again, whatever its outcome.
     pub(crate) fn anticipate(&self, records: &[Record]) {
         let followed = self.followed();
         for record in records {
@@ -236,9 +240,9 @@ impl MetadataLog {
         }
     }
 
-    /// Writes records about one partition in one batch, and waits until the catalog has them. Changes are
-    /// sent again after an error, while `may_resend` returns true. A new segment is sent once: a late
-    /// duplicate would bring it back after its deletion.
+    /// Writes records about one partition in one batch, and waits until the catalog has applied them. State
+    /// changes are retried after an error while `may_resend` returns true. A record that adds a segment is
+    /// sent only once, because a late duplicate would bring the segment back after its deletion.
     ///
     /// # Errors
     /// The reason with the remedy. The records may still arrive.
@@ -285,7 +289,7 @@ impl MetadataLog {
     }
 }
 
-/// Returns the reason for an error of a partition's leader, with the remedy.
+/// Formats an error from a partition's leader as a message with a remedy.
 fn explain(leader: NodeId, index: i32, error: ErrorCode) -> String {
     let remedy = match error {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => {

@@ -1,4 +1,5 @@
-//! Reads and writes the notices of deleted topics, and finds the topics that have objects.
+//! Reads and writes notices, the small objects that record the deletion, purge or undeletion of a topic. Also
+//! lists the topics that have objects in the bucket.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +17,13 @@ const MAX_BYTES: u64 = 64;
 /// Reads the notices of a topic.
 ///
 /// # Errors
-/// If the store fails, or a notice is damaged.
+/// If the store fails, or a notice is corrupt.
 pub fn read(bucket: &Bucket, topic: TopicId) -> BoxFuture<'_, Result<Notices, String>> {
     Box::pin(async move {
         let deleted = read_one(bucket, topic, NoticeKind::Deleted).await?;
         let purged = read_one(bucket, topic, NoticeKind::Purged).await?;
-        // An undelete writes this notice, and then reads the one before. So one side sees the other.
+        // A purge and an undelete each write their own notice and then read the other's, so at least one of
+        // them sees the other.
         let undeleted = read_one(bucket, topic, NoticeKind::Undeleted).await?;
         Ok(Notices { deleted, purged, undeleted })
     })
@@ -34,7 +36,7 @@ async fn read_one(bucket: &Bucket, topic: TopicId, kind: NoticeKind) -> Result<O
         read => read.map_err(|error| error.to_string())?,
     };
     let epoch = str::from_utf8(&bytes).ok().and_then(|text| text.strip_suffix('\n')?.parse().ok());
-    let epoch = epoch.ok_or_else(|| format!("the object {name} is damaged. Delete it"))?;
+    let epoch = epoch.ok_or_else(|| format!("the object {name} is corrupt. Delete it"))?;
     let listed = bucket.head(&name).await.map_err(|error| error.to_string())?;
     Ok(listed.map(|listed| Notice { epoch, at: listed.modified }))
 }
@@ -42,7 +44,7 @@ async fn read_one(bucket: &Bucket, topic: TopicId, kind: NoticeKind) -> Result<O
 /// Writes or replaces a notice.
 ///
 /// # Errors
-/// If the store fails. The notice may exist all the same.
+/// If the store fails. The notice may have been written anyway.
 pub fn write(
     bucket: &Bucket,
     topic: TopicId,
@@ -104,7 +106,7 @@ pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<Listing, BucketError>> {
     })
 }
 
-/// Lists the names of the topics that have objects of segments.
+/// Lists the ids and names of the topics that have remote segments in the bucket.
 ///
 /// # Errors
 /// If the store fails.

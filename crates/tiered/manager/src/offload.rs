@@ -1,7 +1,8 @@
-//! Checks remote segments in this broker's own store, before a replica deletes its local copies.
+//! Verifies remote segments in the store that this broker is configured with, before a replica deletes its
+//! local segments.
 //!
-//! The catalog only says that the leader has written the objects somewhere. This broker may see another
-//! store, or its cluster may have lost the bucket to a restore.
+//! The catalog alone is not enough, because it only says that the leader has written the objects somewhere.
+//! This broker may be using a different store, or a restored cluster may have taken over the bucket.
 
 use std::{collections::HashMap, mem, sync::Arc};
 
@@ -19,7 +20,7 @@ use crate::{
 /// Number of partitions that are checked at a time. Others wait.
 const PARALLEL_CHECKS: usize = 16;
 
-/// Checks the wanted segments, and lets retention run again. Never returns.
+/// Verifies the segments that replicas want to offload, and then triggers retention again. Never returns.
 pub(crate) async fn run(shared: &JobContext) {
     let offloads = &shared.offloads;
     let trouble = WarnEachMinute::default();
@@ -42,22 +43,24 @@ pub(crate) async fn run(shared: &JobContext) {
             let (Err(reason), Some(replica)) = (result, shared.replicas.by_id(id)) else { continue };
             failed.insert(id, now);
             if trouble.warns(now) {
-                warn!("{} keeps its copied segments on this broker's disk: {reason}", replica.name());
+                warn!("{} keeps its uploaded segments on this broker's disk: {reason}", replica.name());
             }
         }
-        // A replica that still waits asks again with each check of its retention.
+        // A replica that is still waiting repeats its request at each retention check, so older failures can
+        // be forgotten.
         let asks_ms = shared.replicas.config().dirs.log_retention_check_interval_ms.saturating_add(VALID_MS);
         failed.retain(|_, at| now.since(*at) < asks_ms);
         shared.counts.unverified_partitions.set(failed.len() as i64);
         offloads.verified.lock().retain(|_, at| now.since(*at) < VALID_MS);
         if have_all_failed {
-            // The pause does not grow, because one lost object must not delay the other partitions.
+            // The backoff does not grow, because one lost object must not delay the other partitions.
             sleep(millis(shared.backoff_ms(1))).await;
         }
     }
 }
 
-/// Verifies segments up to the first fault. The owner is confirmed afterwards, so any restore finds them.
+/// Verifies segments up to the first failure. Ownership is confirmed afterwards, so that any restore that
+/// takes over the bucket finds these segments.
 async fn verify_all(shared: &JobContext, segments: &[Arc<RemoteSegment>]) -> Result<(), String> {
     let mut intact = Vec::new();
     let mut result = Ok(());

@@ -1,7 +1,8 @@
 //! Confirms that this cluster owns the bucket (docs/adr/0039).
 //!
-//! One task writes the heartbeats and reads the claims, in rounds. Callers wait for its next round, so they
-//! share its requests.
+//! A broker confirms this before it changes the bucket, because a restored cluster may have taken it over.
+//! One task works in rounds, in each of which it writes a heartbeat if one is due and reads the claims.
+//! Callers wait for the next round, so that concurrent confirmations share the same requests.
 
 mod directory;
 mod rounds;
@@ -31,18 +32,18 @@ use tokio::{
 pub(crate) use self::rounds::{RoundParts, run};
 pub use self::{directory::read_claims, takeover::Takeover};
 
-/// Longest wait for a verdict. Then the confirmation fails.
+/// How long a confirmation waits for a conclusive round before it fails.
 const MAX_WAIT: Duration = Duration::from_secs(90);
 
-/// Reason of a refusal while two processes write one heartbeat.
+/// The reason given while two processes write the same heartbeat.
 const CLONED: &str = "two processes run from clones of this broker's disk. Stop the clone. For a test, use \
                       ottla storage restore --drill";
 
-/// Reason of a refusal while the bucket has a hold.
-const WENT_BACK: &str = "the cluster's metadata went back to an older state, and has lost changes of configs. \
+/// The reason given while the bucket has a hold object, which suspends deletions.
+const WENT_BACK: &str = "the cluster's metadata was rolled back, and has lost config changes. \
                          Check the topics and their retention, then run ottla remote claim";
 
-/// This broker's knowledge of the bucket's owner.
+/// Confirms that this broker's cluster owns the bucket, and keeps the result of the last check.
 pub struct Owner {
     bucket: Arc<Bucket>,
     cluster_id: Arc<str>,
@@ -65,7 +66,7 @@ struct Round {
 
 #[derive(Clone, Debug, Default)]
 enum Verdict {
-    /// The catalog's topic does not exist, or is not read yet.
+    /// `__remote_log_metadata` does not exist, or has not been read yet.
     #[default]
     Waits,
     /// The newest claim is this cluster's, but this broker has not written a heartbeat for it yet.
@@ -90,7 +91,7 @@ impl Ownership {
         self.clones != Clones::Unknown
     }
 
-    /// Returns the reason why the owner must not delete.
+    /// Returns the reason why deletions are suspended, if they are.
     fn hold(self) -> Option<&'static str> {
         if self.clones == Clones::Other { Some(CLONED) } else { self.has_hold.then_some(WENT_BACK) }
     }
@@ -102,8 +103,8 @@ impl Owner {
         Self { bucket, cluster_id, image, begun: AtomicU64::new(0), wants_round: Notify::new(), last }
     }
 
-    /// Returns the generation in which this cluster owns the bucket, from a read that begins after this call.
-    /// After a start, it waits until a clone is ruled out.
+    /// Returns the generation in which this cluster owns the bucket, based on a read that begins after this
+    /// call. After startup, it also waits until a running clone has been ruled out.
     ///
     /// # Errors
     /// The reason with the remedy: the store fails, or this cluster is not the owner.
@@ -111,7 +112,8 @@ impl Owner {
         Box::pin(async { Ok(self.next_verdict(Ownership::knows_clones).await?.generation) })
     }
 
-    /// As [`confirm`](Self::confirm), for writes that a clone may make, too. It does not wait after a start.
+    /// Like [`confirm`](Self::confirm), but does not wait to rule out a clone after startup. Use it for
+    /// writes that are harmless even if a clone makes them.
     ///
     /// # Errors
     /// As [`confirm`](Self::confirm).
@@ -122,7 +124,7 @@ impl Owner {
     /// Confirms that this broker may delete objects.
     ///
     /// # Errors
-    /// As [`confirm`](Self::confirm). Also while a clone runs, and after the metadata went back.
+    /// As [`confirm`](Self::confirm). Also while a clone is running, and after the metadata was rolled back.
     pub fn confirm_deletions(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
             let ownership = self.next_verdict(Ownership::knows_clones).await?;
@@ -137,12 +139,13 @@ impl Owner {
         self.last.borrow().store_now
     }
 
-    /// Returns the store's time of the restore that has made the owner. It is known after a confirmation.
+    /// Returns the store's time of the restore that created the owning cluster, if there was one. It is known
+    /// only after a confirmation.
     pub(crate) fn restored_at(&self) -> Option<Millis> {
         self.last.borrow().restored_at
     }
 
-    /// True if a restore has made this cluster within the last `grace_ms`, or if that is not known yet.
+    /// True if this cluster was restored within the last `grace_ms`, or if that is not known yet.
     pub(crate) fn may_be_newly_restored(&self, grace_ms: i64) -> bool {
         let last = self.last.borrow();
         let grace = Grace { ms: grace_ms, store_now: last.store_now };
@@ -164,8 +167,8 @@ impl Owner {
         }
     }
 
-    /// Returns the reason why this broker's metadata must not replace that in the bucket, if the last round
-    /// has found one. Makes no request.
+    /// Returns the reason why this broker must not overwrite the metadata in the bucket with its own, if the
+    /// last round has found one. Makes no request.
     #[must_use]
     pub fn hold(&self) -> Option<&'static str> {
         match self.last.borrow().verdict {
@@ -174,7 +177,7 @@ impl Owner {
         }
     }
 
-    /// True if this cluster is a restore drill, whose bucket refuses all writes.
+    /// True if this cluster is a restore test, which opens the bucket read-only.
     #[must_use]
     pub fn is_drill(&self) -> bool {
         self.bucket.is_read_only()
@@ -183,7 +186,7 @@ impl Owner {
     /// Reads the claims, and returns this cluster's history. The cluster need not be the owner.
     ///
     /// # Errors
-    /// The reason with the remedy: the store fails, or the catalog's topic does not exist.
+    /// The reason with the remedy: the store fails, or `__remote_log_metadata` does not exist.
     pub fn history(&self) -> BoxFuture<'_, Result<History, String>> {
         Box::pin(async {
             let identity = self.identity().ok_or(crate::metadata::NOT_READY)?;
@@ -200,7 +203,7 @@ impl Owner {
     /// Waits for a new round that fails, or that finds an ownership for which `is_enough` is true.
     async fn next_verdict(&self, is_enough: fn(Ownership) -> bool) -> Result<Ownership, String> {
         if self.is_drill() {
-            return Err("this cluster is a restore drill, which never changes the bucket".to_owned());
+            return Err("this cluster is a restore test, which never changes the bucket".to_owned());
         }
         let mut rounds = self.last.subscribe();
         let begun = self.begun.load(Ordering::SeqCst);

@@ -1,6 +1,8 @@
-//! Holds back copies while the store fails.
+//! Holds back uploads while the store is failing.
 //!
-//! Each attempt to copy adds a segment to every broker's catalog. A probe adds nothing.
+//! Each upload attempt adds a segment to every broker's catalog, even if it fails. After a failure, the
+//! broker therefore writes a small probe object, which adds nothing, and resumes uploads only once that
+//! succeeds.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,17 +24,18 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Creates a probe that trusts the store.
+    /// Creates a probe that initially assumes that the store works.
     pub(crate) fn new() -> Self {
         Self { is_needed: AtomicBool::new(false), turn: Semaphore::new(1) }
     }
 
-    /// Notes a failed upload.
+    /// Records a failed upload, so that the next one probes the store first.
     pub(crate) fn require(&self) {
         self.is_needed.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until no other probe runs. The caller keeps the result during [`pass`](Self::pass).
+    /// Waits until no other probe is running. The caller must hold the permit while it calls
+    /// [`pass`](Self::pass).
     pub(crate) async fn turn(&self) -> Result<SemaphorePermit<'_>, String> {
         self.turn.acquire().await.map_err(|error| error.to_string())
     }
@@ -50,7 +53,7 @@ impl Probe {
     ) -> Result<(), String> {
         if self.is_needed.load(Ordering::Relaxed) {
             tokio::select! {
-                () = stopped => return Err("the broker stops".to_owned()),
+                () = stopped => return Err("the broker is shutting down".to_owned()),
                 written = Box::pin(write_and_delete(bucket, node)) => written?,
             }
             self.is_needed.store(false, Ordering::Relaxed);
@@ -59,13 +62,14 @@ impl Probe {
     }
 }
 
-/// Writes a small object, and deletes it. The name is fixed, so each probe removes the rest of earlier ones.
+/// Writes a small object and deletes it. The name is fixed, so each probe also removes what an earlier one
+/// has left behind.
 async fn write_and_delete(bucket: &Bucket, node: NodeId) -> Result<(), String> {
     let name = format!("{}ottla-probe-{node}", bucket.prefix());
     bucket.put(&name, Bytes::from_static(TEXT)).await.map_err(|error| error.to_string())?;
-    // Copying works even if the bucket refuses deletions.
+    // Ignore errors, because uploads should work even if the bucket refuses deletions.
     if let Err(error) = bucket.delete(&[name.as_str()]).await {
-        debug!("The object of a probe stays for now: {error}");
+        debug!("Cannot delete the probe object yet: {error}");
     }
     Ok(())
 }

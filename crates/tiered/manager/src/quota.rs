@@ -1,11 +1,11 @@
-//! Limits the rate of copies or of remote reads, for the whole broker (KIP-956).
+//! Limits the rate of uploads or of remote reads, for the whole broker (KIP-956).
 
 use ottla_config::RemoteQuota;
 use ottla_metrics::Samples;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
-/// Bytes of the latest time. Nothing is measured without a limit.
+/// The bytes transferred in the most recent quota windows. Nothing is measured while there is no limit.
 #[derive(Debug, Default)]
 pub(crate) struct Quota(Mutex<Option<Samples>>);
 

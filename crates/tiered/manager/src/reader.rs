@@ -1,7 +1,9 @@
 //! Reads remote records for the replicas.
 //!
-//! Each call answers from memory or returns [`Poll::Pending`]. [`Caches`] has the rules, and this file and
-//! `download.rs` are its driver. The catalog's lock is taken before the lock of the caches.
+//! No call waits for the bucket: it either returns a result from memory, or starts a download and returns
+//! [`Poll::Pending`]. [`Caches`] has the rules, and this file and `download.rs` are its driver.
+//!
+//! Lock order: the catalog's lock is taken before the lock of the caches.
 
 mod aborted;
 mod cache;
@@ -48,18 +50,19 @@ const CHUNK_BYTES: u64 = 256 << 10;
 /// Approximate size of the largest download in bytes. Further chunks need another request.
 const MAX_SPAN_BYTES: u64 = 2 << 20;
 
-/// Number of parallel downloads for each of `remote.log.reader.threads`. Further ones are queued. Kafka's
-/// threads read much more than a chunk with one request.
+/// Number of parallel downloads for each of `remote.log.reader.threads`. Further ones are queued. It is more
+/// than one because Kafka's threads read much more than a chunk with one request.
 const DOWNLOADS_PER_READER: usize = 3;
 
 /// Time in ms after which a chunk that was read is freed.
 const IDLE_MS: i64 = 30_000;
 
-/// Time in ms after which a chunk that waits for its reader is freed. By default, a consumer may pause so
+/// Time in ms after which a chunk that has not been read yet is freed. By default, a consumer may pause this
 /// long between two polls.
 const UNREAD_IDLE_MS: i64 = 300_000;
 
-/// Maximum number of bytes in free buffers for chunks, or an eighth of the cache. More are freed.
+/// Maximum number of bytes in idle chunk buffers that are kept for reuse, unless an eighth of the cache is
+/// less. Any excess is freed.
 const FREE_BUFFER_BYTES: u64 = 16 << 20;
 
 /// The broker's reader of remote records.
@@ -76,7 +79,8 @@ pub(crate) struct Reader {
     caches: Mutex<Caches>,
     buffers: Arc<Buffers>,
     quota: Quota,
-    /// Partitions that wait for the quota. A task sleeps for them unless there are none.
+    /// Partitions that are waiting for the fetch quota. While the set is not empty, a sleeping task is due to
+    /// wake them.
     throttled: Mutex<BTreeSet<TopicPartitionId>>,
     problems: Mutex<Problems>,
 }
@@ -86,11 +90,12 @@ fn upload_bytes(config: &RemoteConfig) -> u64 {
     config.cache_bytes / 4
 }
 
-/// Returns the limits for layouts and for chunks.
+/// Returns the cache limits for layouts (the parsed manifests and indexes of segments) and for chunks.
 fn limits(config: &RemoteConfig) -> (Limits, Limits) {
     let chunks = Limits {
         bytes: config.cache_bytes - upload_bytes(config),
-        // One consumer then uses the same few buffers again, and does not touch the whole cache.
+        // Keep this small, so that a single consumer reuses the same few buffers instead of touching the
+        // whole cache.
         spent_bytes: config.cache_bytes / 8,
         running: config.readers.max(1).saturating_mul(DOWNLOADS_PER_READER),
         queued: config.max_pending_reads,
@@ -140,7 +145,7 @@ impl Reader {
         })
     }
 
-    /// Frees idle memory, and wakes readers whose pause after a failure is over. Call it once a second.
+    /// Frees idle memory, and wakes readers whose backoff after a failure is over. Call it once a second.
     pub(crate) fn upkeep(&self) {
         self.bucket.limit_uploads(upload_bytes(&self.replicas.config().remote));
         let is_idle = self.with_caches(|caches, now| {
@@ -153,7 +158,8 @@ impl Reader {
         self.problems.lock().expire(self.clock.ticks());
     }
 
-    /// Calls `f` under the lock. Then starts the downloads, and wakes the readers, that the caches ask for.
+    /// Calls `f` under the lock of the caches. After releasing the lock, starts the downloads and wakes the
+    /// readers that the caches have requested.
     fn with_caches<T>(&self, f: impl FnOnce(&mut Caches, Millis) -> T) -> T {
         let limits = limits(&self.replicas.config().remote);
         let mut caches = self.caches.lock();
@@ -169,7 +175,7 @@ impl Reader {
         let chunks = mem::take(&mut caches.chunks.effects);
         drop(caches);
 
-        // The new downloads reuse the buffers of these chunks.
+        // Drop the evicted chunks first, so that the new downloads can reuse their buffers.
         drop((layouts.evicted, chunks.evicted));
         self.counts.cache_misses.add(chunks.misses);
         if let Some(this) = self.this.upgrade() {
@@ -210,7 +216,7 @@ impl Reader {
         if throttled.is_empty() {
             let this = Weak::clone(&self.this);
             spawn_job_on(&self.runtime, async move {
-                // The quota may be raised meanwhile.
+                // Sleep for at most a second, because the quota may be raised in the meantime.
                 tokio::time::sleep(millis(delay_ms.min(1000))).await;
                 if let Some(this) = this.upgrade() {
                     let partitions = mem::take(&mut *this.throttled.lock());

@@ -16,8 +16,9 @@ use crate::{
     shared::JobContext,
 };
 
-/// Lists the objects, and reads the manifests that `known` does not settle. `known` is older than the
-/// listing, so a segment that is deleted meanwhile does not look forgotten.
+/// Lists the objects of a partition, and reads the manifests of the segments that `known` shows neither as
+/// uploaded nor as an accepted loss. `known` must be older than the listing, so that a segment that is
+/// deleted in between is not mistaken for one that the catalog has lost.
 async fn survey(shared: &JobContext, replica: &Replica, known: &Segments) -> Result<Survey, String> {
     let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await;
     let listed = listed.map_err(|error| error.to_string())?;

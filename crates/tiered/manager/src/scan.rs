@@ -18,7 +18,8 @@ use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 /// Number of manifests of one partition that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 16;
-/// Number of attempts of one request. The scan fails after the last one, and its other reads are wasted.
+/// Number of attempts for each request. If the last one fails, the whole scan fails and its other reads are
+/// wasted.
 const ATTEMPTS: usize = 3;
 
 type Answer<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
@@ -47,7 +48,7 @@ pub fn list<'a>(bucket: &'a Bucket, topic: &str, id: TopicPartitionId) -> Answer
     Box::pin(async move {
         let mut listing = Listing::default();
         for object in repeated(&|| bucket.list(&directory)).await? {
-            // Deeper names belong to clusters with longer prefixes.
+            // Objects in subdirectories belong to other clusters, whose prefixes are longer.
             if object.name.strip_prefix(&directory).is_some_and(|rest| !rest.contains('/')) {
                 listing.add(&object.name, object.size, object.modified);
             }
@@ -90,8 +91,9 @@ pub fn read<'a>(bucket: &'a Bucket, chosen: &'a [SegmentObjects], history: &'a H
     })
 }
 
-/// Returns the log that ends with the newest segment whose indexes are intact. Also returns a sentence for
-/// each damaged object and each gap. `remote` has the known log start and local start, or is `0..0`.
+/// Returns the log that ends with the newest segment whose indexes are intact, together with a message for
+/// each corrupt object and each gap. `remote` is the range from the log start to the local log start if these
+/// are known, and `0..0` otherwise.
 ///
 /// # Errors
 /// If the store fails, or the last segment was deleted after the listing.
@@ -129,7 +131,7 @@ pub fn chain(
     })
 }
 
-/// Returns the indexes of a segment, or their damage.
+/// Returns the indexes of a segment. The inner error means that they are corrupt.
 pub(crate) async fn indexes(
     bucket: &Bucket,
     segment: &RemoteSegment,
@@ -144,7 +146,7 @@ pub(crate) async fn indexes(
     let whole = u64::from(u32::MAX);
     let decoded =
         Manifest::decode(&json).and_then(|manifest| Indexes::decode(segment, &manifest, &object, whole));
-    Ok(decoded.map_err(|why| FormatError(format!("{} is damaged: {why}", names.indexes))))
+    Ok(decoded.map_err(|why| FormatError(format!("{} is corrupt: {why}", names.indexes))))
 }
 
 async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, BucketError> {

@@ -1,4 +1,4 @@
-//! Parts that the driver and its jobs share.
+//! State that the driver and its jobs share.
 //!
 //! The child modules hold the state that one task writes and others read. They contain no I/O, so that the
 //! tasks depend on [`JobContext`] and never the other way around.
@@ -34,7 +34,7 @@ pub(crate) use self::{
 use self::{offloads::Offloads, scrubs::Scrubs};
 use crate::{Counts, metadata::MetadataLog, owner::Owner, probe::Probe, quota::Quota};
 
-/// Parts that the driver and its jobs share.
+/// The components and state that the driver and its jobs share.
 pub(crate) struct JobContext {
     pub(crate) bucket: Arc<Bucket>,
     pub(crate) metadata: Arc<MetadataLog>,
@@ -50,11 +50,11 @@ pub(crate) struct JobContext {
     pub(crate) copy_quota: Quota,
     pub(crate) probe: Probe,
     pub(crate) descriptions: Descriptions,
-    /// The tiered partitions that this broker leads.
+    /// The latest measurements of the tiered partitions that this broker leads.
     pub(crate) progress: Mutex<HashMap<TopicPartitionId, Measured>>,
-    /// The known markers of the partitions that this broker leads. Lock it after the catalog.
+    /// The known deletion markers of the partitions that this broker leads. Lock order: after the catalog.
     pub(crate) markers: Mutex<HashMap<TopicPartitionId, Markers>>,
-    /// The abandoned copies whose objects are known to be whole. Lock it after the catalog.
+    /// The abandoned uploads whose objects are known to be complete. Lock order: after the catalog.
     pub(crate) whole_copies: Mutex<HashSet<SegmentId>>,
     pub(crate) scrubs: Scrubs,
     pub(crate) stop: watch::Sender<bool>,
@@ -68,12 +68,12 @@ impl JobContext {
         let _ = stop.wait_for(|stops| *stops).await;
     }
 
-    /// Returns the wall clock before which an unfinished copy must have begun to count as failed.
+    /// Returns the wall-clock cutoff for uploads: an unfinished upload that began earlier counts as failed.
     pub(crate) fn abandoned_before(&self, now: Millis) -> Millis {
         now.plus(self.request_timeout_ms.saturating_mul(-2))
     }
 
-    /// Returns the grace period of deletions, with the store's time.
+    /// Returns the grace period of deletions, together with the object store's current time.
     pub(crate) fn grace(&self) -> Grace {
         Grace { ms: self.replicas.config().remote.delete_grace_ms, store_now: self.owner.store_now() }
     }
@@ -88,7 +88,8 @@ impl JobContext {
         SegmentId(Uuid::from_u64_pair(self.random(), self.random()))
     }
 
-    /// Returns the pause in ms after this number of failures in a row. It doubles, up to a limit.
+    /// Returns the backoff in ms after this number of consecutive failures. It doubles with each failure, up
+    /// to a limit.
     pub(crate) fn backoff_ms(&self, failures: u32) -> i64 {
         let config = self.replicas.config();
         let RemoteConfig { retry_backoff_ms, retry_backoff_max_ms, retry_jitter, .. } = config.remote;
@@ -97,13 +98,13 @@ impl JobContext {
     }
 }
 
-/// The time in which this broker leads a partition in one epoch. A job ends with it.
+/// This broker's leadership of a partition in one leader epoch. A job is cancelled when its leadership ends.
 #[derive(Clone)]
 pub(crate) struct Leadership {
     pub(crate) shared: Arc<JobContext>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) epoch: LeaderEpoch,
-    /// True if the leadership also ends when copying is disabled.
+    /// True if the leadership also ends when uploads are disabled.
     pub(crate) needs_copies: bool,
 }
 
@@ -121,10 +122,10 @@ impl Leadership {
             && self.replica.tiering().is_some_and(|tiering| tiering.copies || !self.needs_copies)
     }
 
-    /// Runs `work`, and drops it at the end of the leadership.
+    /// Runs `work`, and cancels it if the leadership ends first.
     ///
     /// # Errors
-    /// The error of `work`, or a text about the end of the leadership.
+    /// The error of `work`, or a message saying that the leadership has ended.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         let ended = async {
             let mut images = self.shared.image.watch();
@@ -145,22 +146,22 @@ impl Leadership {
     /// Returns the state of the log. May wait for the partition's lock.
     ///
     /// # Errors
-    /// If the leadership is over, or the disk does not answer.
+    /// If the leadership has ended, or the disk does not respond.
     pub(crate) fn log(&self) -> Result<LeaderLog, String> {
         let log = self.replica.leader_log().filter(|log| log.leader_epoch == self.epoch);
         log.ok_or_else(|| NO_DISK.to_owned())
     }
 }
 
-/// Reason of a failure of the local log.
+/// The error message for an unavailable local log.
 pub(crate) const NO_DISK: &str = "the local log is not available. Check this broker's disk";
 
-/// Returns the log as the rules see it.
+/// Returns the log in the form that the core expects.
 pub(crate) fn local(log: &LeaderLog) -> LocalLog<'_> {
     LocalLog { lineage: &log.lineage, segments: &log.segments, last_stable_offset: log.last_stable_offset }
 }
 
-/// Returns the offsets and the partition of a segment, for the log.
+/// Describes the offsets and the partition of a segment, for log messages.
 pub(crate) fn describe(segment: &RemoteSegment) -> String {
     let RemoteSegment { topic, partition, offsets, .. } = segment;
     format!("offsets {} to {} of {topic}-{}", offsets.start, offsets.end - 1, partition.partition)

@@ -1,7 +1,9 @@
-//! Looks after the objects of topics that are deleted, missing, or not tiered any more.
+//! The sweep, which cleans up the objects of topics that are deleted, missing from the metadata, or no longer
+//! tiered.
 //!
-//! This broker's image may be older than an object. So the order is: choose the objects, catch up with the
-//! controller, and look at the topic again. Only a deletion that this broker has applied needs no such check.
+//! This broker's metadata image may be older than an object, so a new topic could look as if it did not
+//! exist. The sweep therefore first chooses the objects, then catches up with the controller, and then checks
+//! the topic again. The check is skipped only for a topic whose deletion this broker has applied itself.
 
 mod purge;
 mod topics;
@@ -18,16 +20,17 @@ use tracing::{info, warn};
 use self::{topics::Topics, untiered::Untiered};
 use crate::shared::JobContext;
 
-/// Shortest time between two searches of the catalog.
+/// Minimum time between two scans of the catalog.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Time in ms after which the sweep looks again, if no objects are known to wait.
+/// Time in ms until the next sweep if no objects are known to be pending.
 const IDLE_MS: i64 = 10 * 60_000;
 
-/// Longest wait for the controller's newest metadata. Then the sweep fails, and is tried again.
+/// Maximum wait for the controller's latest metadata. After that, the sweep fails and is retried.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
-/// Sweeps after changes of the image or of the catalog, and while objects wait. Never returns.
+/// Sweeps whenever the image or the catalog changes, and periodically while objects are pending. Never
+/// returns.
 pub(crate) async fn run(shared: &JobContext) {
     let mut images = shared.image.watch();
     let mut changes = shared.metadata.changes();
@@ -38,7 +41,8 @@ pub(crate) async fn run(shared: &JobContext) {
     loop {
         let both = async { topics.sweep(shared).boxed().await.and(untiered.sweep(shared).boxed().await) };
         let Some(swept) = run_while(|| shared.replicas.has_session(), both.boxed()).await else {
-            // Another broker may sweep meanwhile, so the last decisions are void.
+            // Without a session, another broker may take over the sweep, so the earlier decisions are no
+            // longer valid.
             topics = Topics::default();
             untiered = Untiered::default();
             sleep(PAUSE).await;
@@ -57,7 +61,7 @@ pub(crate) async fn run(shared: &JobContext) {
         }
         failures = 0;
         if trouble.ends() {
-            info!("Remote segments of deleted or untiered topics are deleted again");
+            info!("The cleanup of remote segments of deleted or untiered topics works again");
         }
         sleep(PAUSE).await;
         tokio::select! {
@@ -68,15 +72,17 @@ pub(crate) async fn run(shared: &JobContext) {
     }
 }
 
-/// Returns the time in ms until the next look, if nothing changes.
+/// Returns the time in ms until the next sweep, if nothing changes.
 fn interval_ms(shared: &JobContext, has_work: bool) -> i64 {
     if has_work { shared.replicas.config().remote.task_interval_ms } else { IDLE_MS }
 }
 
-/// Waits until the image has all changes from before this call. Fails if no controller confirms that.
+/// Waits until the image contains all changes that were made before this call. Fails if no controller
+/// confirms that.
 async fn confirm_image(shared: &JobContext) -> Result<(), String> {
     let config = shared.replicas.config();
-    // A replaced controller may give the first answer. That controller resigns within this time.
+    // The first response may come from a deposed controller. Such a controller resigns within this time, so
+    // the second response can be trusted.
     let resigned_ms = 2 * i64::from(config.quorum.fetch_timeout_ms.max(config.quorum.election_timeout_ms));
     for pause_ms in [0, resigned_ms] {
         sleep(millis(pause_ms)).await;
@@ -91,7 +97,7 @@ async fn confirm_image(shared: &JobContext) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs all jobs, some at a time. Returns the first error.
+/// Runs all jobs with limited concurrency, and returns the first error.
 async fn run_all(shared: &JobContext, jobs: Vec<BoxFuture<'_, Result<(), String>>>) -> Result<(), String> {
     let at_once = shared.replicas.config().remote.expirers.max(1);
     let results = FutureExt::boxed(stream::iter(jobs).buffer_unordered(at_once).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! Checks that the store has all objects of a segment.
+//! Checks that the object store has all objects of a segment.
 
 use ottla_bucket::{Bucket, BucketError};
 use ottla_tiered_core::{
@@ -7,13 +7,13 @@ use ottla_tiered_core::{
     names::ObjectNames,
 };
 
-/// The reason why a segment is not known to be whole.
+/// The reason why a segment could not be confirmed as complete.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VerifyError {
-    /// An object is missing or damaged.
+    /// An object is missing or corrupt.
     #[error("{0}")]
     NotWhole(String),
-    /// The store has failed, so the segment may be whole.
+    /// A request to the object store failed, so the segment may still be complete.
     #[error(transparent)]
     Store(#[from] BucketError),
 }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Settings {
-    /// Returns the protection of connections. Reads the files with keys and certificates.
+    /// Returns the TLS and SASL configuration for connections, reading the key and certificate files.
     ///
     /// # Errors
     /// The setting or the file that cannot be used.

@@ -18,7 +18,7 @@ const SERVERS: &str = "bootstrap.servers";
 /// Addresses of controllers, separated by commas (KIP-919).
 const CONTROLLERS: &str = "bootstrap.controllers";
 
-/// Settings by the names of Kafka's clients.
+/// Client properties, under the names that Kafka's clients use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings(BTreeMap<String, String>);
 
@@ -67,7 +67,7 @@ impl Settings {
         }
     }
 
-    /// Sets the brokers to connect to first.
+    /// Sets the bootstrap brokers.
     #[must_use]
     pub(crate) fn with_servers(mut self, servers: &str) -> Self {
         self.0.remove(CONTROLLERS);
@@ -75,7 +75,7 @@ impl Settings {
         self
     }
 
-    /// Sets the nodes to connect to first: the controllers if they are given, otherwise the brokers.
+    /// Sets the bootstrap nodes: the controllers if they are given, otherwise the brokers.
     #[must_use]
     pub(crate) fn with_nodes(mut self, controllers: Option<&str>, servers: Option<&str>) -> Self {
         let Some(controllers) = controllers else { return self.with_servers(servers.unwrap_or_default()) };
@@ -149,12 +149,12 @@ impl Settings {
         })
     }
 
-    /// True if all parts of a list are addresses.
+    /// True if every element of a comma-separated list is a valid address.
     pub(crate) fn are_addresses(text: &str) -> bool {
         text.split(',').all(|part| address(part.trim()).is_ok())
     }
 
-    /// Returns the servers to connect to first. The flag is true if they are controllers.
+    /// Returns the bootstrap addresses. The flag is true if they are controllers.
     ///
     /// # Errors
     /// An address is malformed, or no name can be resolved.

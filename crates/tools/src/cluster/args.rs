@@ -1,4 +1,4 @@
-//! The command line. Docstrings are the texts of `--help`.
+//! The command line of `ottla cluster`. The doc comments are the text of `--help`.
 
 use bytesize::ByteSize;
 use clap::{Parser, Subcommand, value_parser};
@@ -8,10 +8,10 @@ use ottla_types::NodeId;
 
 /// Lowest throttle in bytes per second. A smaller number most likely lacks its unit.
 const MIN_THROTTLE: u64 = 1000;
-/// The address of a node without a configuration.
+/// The address of a node with the default configuration.
 const DEFAULT_SERVER: &str = "localhost:9092";
 
-// Scripts for completion need the whole command line, from the program's name on.
+// Shell completion scripts need the whole command line, starting with the program name.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", bin_name = "ottla", disable_help_subcommand = true)]
 pub(super) struct Ottla {
@@ -45,7 +45,7 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// Returns the beginning of a further command for the same cluster, as a shell needs it.
+    /// Returns the shell-quoted prefix for another command against the same cluster.
     pub(super) fn program(&self) -> String {
         let mut line = String::from("ottla cluster");
         if self.bootstrap_server != DEFAULT_SERVER {
@@ -62,24 +62,24 @@ impl Args {
 pub(super) enum Command {
     /// Shows the problems of the cluster and its groups, with brokers, disks and running moves
     Status {
-        /// Ignores groups and racks. Suits the wait after a restart
+        /// Ignores groups and racks. Useful for waiting until the cluster has recovered from a restart
         #[arg(long)]
         brokers_only: bool,
     },
-    /// Spreads replicas and leaders evenly: shows a plan, asks, and moves them
+    /// Spreads replicas and leaders evenly, after showing the plan and asking for confirmation
     Balance(Options),
-    /// Cordons brokers, moves their replicas away, and says when they may stop
+    /// Cordons brokers, moves their replicas away, and reports when they can be stopped
     Drain {
         /// Ids of the brokers
         #[arg(required = true, value_name = "ID")]
         ids: Vec<NodeId>,
-        /// Then waits until the brokers have stopped, and unregisters them
+        /// After draining, waits until the brokers have stopped, and unregisters them
         #[arg(long)]
         unregister: bool,
         #[command(flatten)]
         options: Options,
     },
-    /// Adds or removes replicas, until each partition of a topic has this number
+    /// Changes the replication factor of a topic by adding or removing replicas
     SetReplicationFactor {
         /// Name of the topic
         topic: String,
@@ -89,9 +89,9 @@ pub(super) enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Sends the dead letters of a share group to its queue again, with keys and headers
+    /// Resends the dead letters of a share group to their original topics, with keys and headers
     ResendDeadLetters(super::resend::Args),
-    /// Says whether a restart of a node is safe now
+    /// Checks whether it is safe to restart a node now
     CanStop {
         /// Id of the broker or controller
         id: NodeId,
@@ -100,11 +100,11 @@ pub(super) enum Command {
     Forget {
         /// The part to delete
         part: super::forget::Part,
-        /// Skips the question
+        /// Skips the confirmation prompt
         #[arg(long, short)]
         yes: bool,
     },
-    /// Prints a script that completes these commands in a shell
+    /// Prints a shell completion script for these commands
     Completions {
         /// Name of the shell
         shell: Shell,
@@ -116,19 +116,19 @@ pub(super) struct Options {
     /// Shows the plan, and changes nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Skips the question
+    /// Skips the confirmation prompt
     #[arg(long, short)]
     pub yes: bool,
-    /// Accepts a plan after which partitions depend more on one rack; --yes does not
+    /// Accepts a plan that reduces the rack diversity of partitions; --yes alone does not
     #[arg(long)]
     pub allow_fewer_racks: bool,
     /// Bytes per second that each broker may send and fetch for moves, or "none"
     #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = throttle)]
     pub throttle: Throttle,
-    /// Copies that a broker sends or receives at a time
+    /// Maximum number of replica copies that a broker sends or receives at a time
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u16).range(1..=200))]
     pub moves_per_broker: u16,
-    /// Highest use of a disk
+    /// Maximum disk usage; no replica is moved to a disk that would then exceed it
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = value_parser!(u8).range(1..=100))]
     pub disk_limit: u8,
 }

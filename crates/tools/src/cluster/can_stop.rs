@@ -1,4 +1,4 @@
-//! `ottla cluster can-stop`: says whether a restart of a node is safe now.
+//! `ottla cluster can-stop`: checks whether it is safe to restart a node now.
 
 use anyhow::Result;
 use ottla_balancer_core::Quorum;

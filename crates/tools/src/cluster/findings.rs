@@ -1,11 +1,11 @@
-//! The findings of the diagnosis as lines and as JSON. All rules are in `ottla-diagnosis`.
+//! Prints the findings of the diagnosis as text and as JSON. All rules are in `ottla-diagnosis`.
 
 use ottla_diagnosis::{Diagnosis, Finding, Group, Step, text::quoted};
 use serde_json::{Value, json};
 
 use super::{Output, count};
 
-/// Number of groups with a problem that the text shows. The JSON has all.
+/// Maximum number of groups with a problem in the text output. The JSON output has all of them.
 const SHOWN_GROUPS: usize = 20;
 
 /// Returns one text for each problem, those of groups last.
@@ -62,7 +62,7 @@ pub(super) fn group_object(group: &Group, program: &str) -> Value {
     })
 }
 
-/// Clients choose the names in a finding, so control characters must not reach the terminal.
+/// Formats a finding. Control characters are replaced, because clients choose the names that it contains.
 fn line(subject: &str, finding: &Finding, program: &str) -> String {
     let text = format!("{}: {subject}{} {}", finding.severity.name(), finding.fact, remedy(finding, program));
     text.replace(char::is_control, "?")

@@ -10,11 +10,11 @@ use super::{Output, plan::ask};
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(super) enum Part {
-    /// The ids that the schema registry has given, so that it can give them again
+    /// The record of ids that the schema registry has assigned, so that they can be reused
     SchemaIds,
-    /// The rule of a restore that groups without a position begin at the log start
+    /// The rule after a restore that groups without committed offsets start at the log start offset
     UnknownGroups,
-    /// The settings of a restore, with which each further node is compared
+    /// The settings recorded by a restore, against which each additional node is checked
     RestoredSettings,
 }
 
@@ -22,7 +22,8 @@ pub(super) async fn run(client: &Client, part: Part, yes: bool, output: &mut Out
     let request = match part {
         Part::SchemaIds => forget_request(schema_ids::PREFIX),
         Part::UnknownGroups => forget_request(restored::EARLIEST_UNTIL.name()),
-        // Kafka's controllers delete only a whole key, and the other pieces mean nothing without the first.
+        // Kafka's controllers can only delete an exact key, not a prefix. Deleting the first chunk is enough,
+        // because the others are meaningless without it.
         Part::RestoredSettings => forget_request(restored::GUARDS.at(0).name()),
     };
     ask("This cannot be undone. Continue?", yes)?;

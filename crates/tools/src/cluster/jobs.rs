@@ -20,11 +20,11 @@ use super::{
     unknown,
 };
 
-/// Time between the two surveys that show the traffic.
+/// Time between the two cluster snapshots from which traffic is measured.
 const SAMPLE: Duration = Duration::from_secs(1);
-/// Number of surveys that wait until the controller has fenced a dead broker.
+/// Maximum number of snapshots to take while waiting for the controller to fence a dead broker.
 const FENCING_SURVEYS: usize = 30;
-/// Time between two looks at a broker that should stop.
+/// Interval at which a broker is polled while waiting for it to stop.
 const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
@@ -76,7 +76,7 @@ pub(super) async fn drain(
     if !outcome.as_ref().is_ok_and(|outcome| *outcome != Outcome::Interrupted) {
         if goals.leaving.iter().any(|id| survey.cluster.runs(*id)) {
             output.say(
-                "The cordon stays. Delete cordoned.log.dirs with kafka-configs to use the broker again.",
+                "The broker stays cordoned. To use it again, delete cordoned.log.dirs with kafka-configs.",
             );
         }
         outcome?;
@@ -88,7 +88,7 @@ pub(super) async fn drain(
         let advice = match voters.iter().any(|voter| voter.id == *id) {
             true => {
                 format!(
-                    "It is a voter of the quorum, so ask before you stop it: {} can-stop {id}",
+                    "It is a quorum voter, so check before you stop it: {} can-stop {id}",
                     output.program
                 )
             }
@@ -128,7 +128,8 @@ pub(super) async fn set_factor(
     if options.dry_run {
         return finish("planned", &plan, output);
     }
-    // An earlier run may have left its throttle. While other topics move, the throttle is theirs.
+    // An earlier run may have left its throttle behind. If other topics are moving, the throttle is still in
+    // use.
     let has_unused_throttle =
         cluster.has_own_throttle() && !cluster.partitions().any(|(_, it)| it.is_moving());
     if !is_reached(&cluster, &goals) || has_unused_throttle {
@@ -143,7 +144,8 @@ pub(super) async fn set_factor(
     finish("done", &plan, output)
 }
 
-/// Surveys the cluster and plans. Refuses an unknown broker or topic, and a plan that cannot run.
+/// Takes a cluster snapshot and computes the plan. Fails for an unknown broker or topic, and for a plan that
+/// cannot run.
 async fn prepare(watch: &mut Watch<'_>, goals: &mut Goals, output: &mut Output) -> Result<(Survey, Plan)> {
     watch.client.cluster_at_once().await?;
     let mut survey = watch.survey().await.map_err(|error| match error.retriable_if_temporary() {
@@ -164,14 +166,15 @@ async fn prepare(watch: &mut Watch<'_>, goals: &mut Goals, output: &mut Output) 
         // A dead broker still leads its partitions until the controller fences it.
         let Some(Node { id, address: (host, port), .. }) = survey.silent().next() else { break };
         match round {
-            1 => output.say(format_args!("Broker {id} does not answer. Waiting until the cluster notices.")),
+            1 => output.say(format_args!("Broker {id} does not respond. Waiting until it is fenced.")),
             FENCING_SURVEYS => {
-                bail!("broker {id} runs, but does not answer at {host}:{port}. Check advertised.listeners")
+                bail!("broker {id} is running, but unreachable at {host}:{port}. Check advertised.listeners")
             }
             _ => {}
         }
     }
-    // The operator sees the plan, so an offline log dir needs no timeout.
+    // The operator reviews the plan, so an offline log directory counts as lost without waiting for a
+    // timeout.
     goals.failed_dirs = survey.cluster.with_offline_dirs();
     let plan = plan(&survey.cluster, goals);
     check_plan(&survey.cluster, &plan, goals)?;
@@ -205,10 +208,11 @@ async fn remove(client: &Client, id: NodeId, signals: &mut Signals, output: &mut
             _ => signals.sleep(POLL).await,
         }
     }
-    // Controllers ignore a cordon before `metadata.version` 4.3.
+    // Below `metadata.version` 4.3, controllers ignore the cordon, so the broker may have been assigned new
+    // replicas.
     let has_replica = |topic: &Topic| topic.partitions.iter().any(|one| one.replicas.contains(&id));
     if let Some(topic) = client.topics().await?.into_iter().find(has_replica) {
-        bail!("broker {id} has got a replica of {} meanwhile. Start it, and drain it again", topic.name);
+        bail!("broker {id} was assigned a new replica of {}. Start it, and drain it again", topic.name);
     }
     match client.unregister_broker(id).await {
         Err(error) if error.code() == ErrorCode::BROKER_ID_NOT_REGISTERED => {}
@@ -224,6 +228,6 @@ fn finish(result: &str, plan: &Plan, output: &mut Output) -> Result<u8> {
 }
 
 fn interrupted(plan: &Plan, output: &mut Output) -> Result<u8> {
-    output.say("Interrupted. Finished moves stay. Run the same command to go on.");
+    output.say("Interrupted. Finished moves are kept. Run the same command to continue.");
     finish("interrupted", plan, output).map(|_| INTERRUPTED)
 }

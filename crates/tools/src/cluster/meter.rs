@@ -1,4 +1,4 @@
-//! Progress on standard error: a bar on a terminal, and a line now and then elsewhere.
+//! Shows progress on standard error: a progress bar on a terminal, and periodic lines otherwise.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const LINE_MS: i64 = 10_000;
 
 pub(super) struct Meter<'a> {
     signals: &'a mut Signals,
-    /// The beginning of suggested commands.
+    /// The prefix of suggested commands.
     program: &'a str,
     bar: ProgressBar,
     /// Bytes that were left at the last step.
@@ -53,11 +53,11 @@ impl Operator for Meter<'_> {
         self.bar.suspend(|| console::error(&format!("{text}\n")));
     }
 
-    /// Prints the begin of a pause with its reason, and its end.
+    /// Prints a line when a pause begins, with its reason, and when it ends.
     fn pause(&mut self, reason: Option<String>) {
         match (std::mem::replace(&mut self.is_paused, reason.is_some()), reason) {
             (false, Some(reason)) => self.note(&format!("Paused: {}", with_program(reason, self.program))),
-            (true, None) => self.note("Going on."),
+            (true, None) => self.note("Resuming."),
             _ => {}
         }
     }

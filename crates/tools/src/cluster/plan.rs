@@ -18,10 +18,10 @@ use crate::{
     table::{Table, Width},
 };
 
-/// Number of moves that the text shows.
+/// Maximum number of moves in the text output.
 const SHOWN_MOVES: usize = 20;
 
-/// Prints a table with two blanks between its columns.
+/// Prints a table with two spaces between its columns.
 pub(super) fn table<const N: usize>(
     headings: [&'static str; N],
     rows: impl Iterator<Item = [String; N]>,
@@ -68,7 +68,7 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
         output.line(format!("Warning: {}", with_program(problem, &output.program)));
     }
     for id in &plan.without_rack {
-        output.line(format_args!("Warning: Broker {id} has no broker.rack, so it counts as a further rack."));
+        output.line(format_args!("Warning: Broker {id} has no broker.rack, so it counts as its own rack."));
     }
     if !plan.nearly_full.is_empty() {
         let brokers = few(&plan.nearly_full);
@@ -79,12 +79,14 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
         ));
     }
     for id in &plan.failed_dirs {
-        output
-            .line(format_args!("Warning: A log directory of broker {id} is offline. The plan gives it up."));
+        output.line(format_args!(
+            "Warning: A log directory of broker {id} is offline. The plan treats its replicas as lost."
+        ));
     }
     if let Some(racks) = &plan.fewer_racks {
-        output
-            .line(format_args!("Warning: The plan gives up racks. {racks} This needs --allow-fewer-racks."));
+        output.line(format_args!(
+            "Warning: The plan reduces rack diversity. {racks} This needs --allow-fewer-racks."
+        ));
     }
     output.line(summary(plan, options));
     output.console.flush();
@@ -124,11 +126,13 @@ fn summary(plan: &Plan, options: &Options) -> String {
     text
 }
 
-/// Asks on the terminal, unless `--yes` was given. Refuses a plan that gives up racks without its own option.
+/// Asks for confirmation on the terminal, unless `--yes` was given. A plan that reduces rack diversity is
+/// refused without `--allow-fewer-racks`.
 pub(super) fn confirm(question: &str, plan: &Plan, options: &Options) -> Result<()> {
     if let (Some(racks), false) = (&plan.fewer_racks, options.allow_fewer_racks) {
         bail!(
-            "the plan gives up racks, so nothing was changed. {racks} Add --allow-fewer-racks to accept that"
+            "the plan reduces rack diversity, so nothing was changed. {racks} Add --allow-fewer-racks to \
+             accept that"
         );
     }
     ask(question, options.yes)
@@ -139,7 +143,7 @@ pub(super) fn ask(question: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());
     }
-    ensure!(io::stdin().is_terminal(), "there is no terminal to ask on. Add --yes to carry out the plan");
+    ensure!(io::stdin().is_terminal(), "confirmation needs a terminal. Add --yes to proceed without it");
     console::error(&format!("{question} [y/N] "));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;

@@ -1,4 +1,4 @@
-//! `ottla cluster resend-dead-letters`: sends the dead letters of a queue again (docs/queues.md).
+//! `ottla cluster resend-dead-letters`: resends the dead letters of a share group (docs/queues.md).
 
 use std::cell::OnceCell;
 
@@ -25,11 +25,11 @@ pub(super) struct Args {
     /// Topic with the dead letters, if it is not the one in the group's configuration
     #[arg(long, value_name = "TOPIC")]
     from: Option<String>,
-    /// Includes dead letters that were sent or discarded before
+    /// Includes dead letters that were already resent or discarded
     #[arg(long)]
     again: bool,
-    /// Reads the records of dead letters without a copy at their old offsets. If their topic was recreated
-    /// or has lost records, this can send other records
+    /// For dead letters without a copy of their record, reads the record at the original offset. If the topic
+    /// was recreated or has lost records, this can send the wrong records
     #[arg(long)]
     trust_offsets: bool,
     /// Sends nothing, and no longer counts the dead letters as waiting
@@ -38,7 +38,7 @@ pub(super) struct Args {
     /// Counts the dead letters, and changes nothing
     #[arg(long)]
     dry_run: bool,
-    /// Skips the question
+    /// Skips the confirmation prompt
     #[arg(long, short)]
     yes: bool,
 }
@@ -64,7 +64,8 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
     let total = found.total();
     describe(&found, args, letters.topic(), output);
     if args.dry_run || (total == 0 && found.is_complete) {
-        // The offsets of other records would still count as waiting in the cluster's status.
+        // Skip past any other records in the topic, because the cluster status would still count their
+        // offsets as waiting.
         if !args.dry_run {
             letters.discard().await?;
         }
@@ -78,7 +79,7 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
         output.object(|| json!({ "found": total, "sent": 0, "discarded": total }));
         return Ok(0);
     }
-    ask("All groups of these topics get the records once more. Send them?", args.yes)?;
+    ask("Every group that reads these topics will get the records again. Send them?", args.yes)?;
     let _ = signals.set(Signals::catch()?);
     let bar = ProgressBar::new(total as u64).with_finish(ProgressFinish::AndClear);
     let mut progress = move |so_far: &Outcome| bar.set_position((so_far.sent + so_far.left) as u64);
@@ -119,9 +120,9 @@ fn report(outcome: &Outcome, total: usize, again: bool, output: &mut Output) {
     if again && let Some(rest) = &outcome.rest {
         console::error(&format!("The run has ended early. Continue with: --again --only {rest}\n"));
     } else if outcome.rest.is_some() {
-        console::error("Further dead letters wait. Run the command again to continue.\n");
+        console::error("More dead letters are waiting. Run the command again to continue.\n");
     } else if outcome.left > 0 {
-        console::error("These dead letters keep waiting. If the cause cannot be mended, add --discard.\n");
+        console::error("These dead letters remain unsent. If the cause cannot be fixed, add --discard.\n");
     }
     output.object(|| {
         json!({

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM. The first signal asks for a clean end, and the second one ends the process.
+//! Handles Ctrl-C and SIGTERM. The first signal requests a graceful stop, and the second exits the process.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::INTERRUPTED;
 pub(super) struct Signals(watch::Receiver<bool>);
 
 impl Signals {
-    /// Takes over both signals, for the rest of the process.
+    /// Installs handlers for both signals, for the remaining lifetime of the process.
     pub(super) fn catch() -> Result<Self> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;

@@ -16,8 +16,8 @@ use super::{Output, UNHEALTHY, count, few, findings, look, plan::table, size};
 use crate::java::join;
 
 pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a majority of the quorum's voters. \
-     If they run, check the network, and name another broker in --bootstrap-server.";
-/// Number of moves that the text shows.
+     If they are running, check the network, and try another broker in --bootstrap-server.";
+/// Maximum number of moves in the text output.
 const SHOWN_MOVES: usize = 10;
 
 struct Status {
@@ -29,7 +29,7 @@ struct Status {
 }
 
 pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output) -> Result<u8> {
-    // The survey has the sizes for the tables, and all that brokers of Kafka can tell.
+    // The snapshot provides the sizes for the tables, and everything that Apache Kafka brokers can report.
     let (survey, quorum) = look(client).await?;
     let (_, mut facts) = gather(client, if brokers_only { CLUSTER } else { CLUSTER | GROUPS }, None).await?;
     facts.controllers = quorum.clone().map_or(Controllers::Silent, Controllers::Known);
@@ -66,7 +66,7 @@ impl Status {
         moving.map(|(topic, partition)| (topic.name_of(partition), partition))
     }
 
-    /// Returns the build of each broker and controller. Kafka and silent nodes tell none.
+    /// Returns the build of each broker and controller. It is `None` for Kafka nodes and unresponsive nodes.
     fn builds(&self) -> BTreeMap<NodeId, Option<&Build>> {
         let brokers = self.survey.cluster.brokers.iter().map(|broker| broker.id);
         let voters = self.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.id);
@@ -138,7 +138,7 @@ impl Status {
         let mut silent = network::findings(&self.facts.network);
         silent.retain(|fault| fault.may_be_down);
         if !silent.is_empty() {
-            output.line("Network:    some nodes are down or cut off");
+            output.line("Network:    some nodes are down or unreachable");
             silent.iter().for_each(|fault| output.line(format_args!("  {}", fault.fact)));
         }
     }

@@ -1,4 +1,4 @@
-//! Prints records by the rules of Kafka's `DefaultMessageFormatter`.
+//! Formats records like Kafka's `DefaultMessageFormatter`.
 
 use std::io::Write as _;
 
@@ -13,7 +13,7 @@ use crate::{
     hints, java,
 };
 
-/// Keys of the formatter's settings.
+/// The formatter's known properties, which are used to suggest corrections for misspelled ones.
 const KEYS: &[&str] = &[
     "print.timestamp",
     "print.partition",
@@ -37,11 +37,11 @@ pub(crate) struct Consumed<'a> {
     pub at: &'a TopicPartition,
     pub record: RecordView<'a>,
     pub timestamp_type: TimestampType,
-    /// Number of this delivery in a share group, from 1. `None` for other consumers.
+    /// How often the share group has delivered this record, starting at 1. `None` for other consumers.
     pub delivery_count: Option<i16>,
 }
 
-/// Settings of the output.
+/// Formats records as text, according to the formatter properties.
 pub(crate) struct Formatter {
     timestamp: bool,
     partition: bool,
@@ -58,11 +58,11 @@ pub(crate) struct Formatter {
     key_type: Option<Type>,
     value_type: Option<Type>,
     headers_type: Option<Type>,
-    /// The text of the last record.
+    /// Buffer that holds the most recently formatted record.
     out: Vec<u8>,
 }
 
-/// Types of Kafka's deserializers that can be printed.
+/// The Kafka deserializers that the formatter supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Type {
     String,
@@ -76,7 +76,8 @@ enum Type {
 }
 
 impl Type {
-    /// Finds the type of a Java class. An unknown class has no effect, as in Kafka.
+    /// Looks up a deserializer by its Java class name. As in Kafka, an unknown class is reported and then
+    /// ignored.
     fn of(class: &str) -> Option<Self> {
         let name = class.strip_prefix("org.apache.kafka.common.serialization.").unwrap_or_default();
         Some(match name {
@@ -95,10 +96,10 @@ impl Type {
         })
     }
 
-    /// Returns the text of a value.
+    /// Deserializes `bytes` and formats the result as text.
     ///
     /// # Errors
-    /// The value has another size than its type.
+    /// The number of bytes does not match the size of the type.
     fn show(self, bytes: &[u8]) -> Result<String> {
         fn number<const N: usize>(kind: Type, bytes: &[u8]) -> Result<[u8; N]> {
             bytes.try_into().map_err(|_| {
@@ -114,7 +115,7 @@ impl Type {
             Self::Float => java::show_float(f32::from_be_bytes(number(self, bytes)?)),
             Self::Double => java::show_double(f64::from_be_bytes(number(self, bytes)?)),
             Self::Boolean => (number::<1>(self, bytes)? == [1]).to_string(),
-            // Kafka writes UUIDs as texts.
+            // Kafka serializes UUIDs as strings.
             Self::Uuid => String::from_utf8_lossy(bytes).to_lowercase(),
         })
     }
@@ -149,10 +150,10 @@ impl Formatter {
         }
     }
 
-    /// Returns the text of a record, with its line end.
+    /// Formats a record, including the line separator.
     ///
     /// # Errors
-    /// A key or value does not fit its deserializer.
+    /// A key or value cannot be read by its deserializer.
     pub(crate) fn write(&mut self, consumed: &Consumed<'_>) -> Result<&[u8]> {
         let mut out = std::mem::take(&mut self.out);
         out.clear();
@@ -205,7 +206,7 @@ impl Formatter {
             self.bytes(out, record.value, self.value_type)?;
         }
         if !out.is_empty() {
-            // The separator before the first field.
+            // Remove the separator that was written before the first field.
             out.drain(..self.key_separator.len());
             out.extend_from_slice(self.line_separator.as_bytes());
         }
@@ -215,11 +216,12 @@ impl Formatter {
     /// Writes a separator and the beginning of a field.
     fn field(&self, out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
         out.extend_from_slice(self.key_separator.as_bytes());
-        // A vector takes all bytes.
+        // Writing to a `Vec` cannot fail.
         let _ = out.write_fmt(text);
     }
 
-    /// Writes a key, value or header. As in Kafka, the deserializer also gets the text for null.
+    /// Writes a key, a value or a header value. As in Kafka, null is replaced by `null.literal`, which then
+    /// also goes through the deserializer.
     fn bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Type>) -> Result<()> {
         let bytes = bytes.unwrap_or(self.null.as_bytes());
         match kind {

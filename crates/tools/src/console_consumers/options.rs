@@ -1,4 +1,4 @@
-//! Options that mean the same in both tools.
+//! Command line options shared by both console consumers.
 
 use crate::options::{Opt, flag, value};
 
@@ -9,7 +9,7 @@ pub(crate) const CONSUMER_PROPERTY: Opt =
 pub(crate) const ENABLE_SYSTEST_EVENTS: Opt =
     flag("enable-systest-events", "Prints shutdown_complete at the end.");
 pub(crate) const FORMATTER: Opt =
-    value("formatter", "CLASS", "Only the default, org.apache.kafka.tools.consumer.DefaultMessageFormatter.");
+    value("formatter", "CLASS", "Only org.apache.kafka.tools.consumer.DefaultMessageFormatter is supported.");
 pub(crate) const FORMATTER_CONFIG: Opt =
     value("formatter-config", "FILE", "File with settings like those of --formatter-property.");
 pub(crate) const FORMATTER_PROPERTY: Opt = value(
@@ -19,9 +19,9 @@ pub(crate) const FORMATTER_PROPERTY: Opt = value(
 );
 pub(crate) const KEY_DESERIALIZER: Opt =
     value("key-deserializer", "CLASS", "Java class for keys, such as the LongDeserializer of Kafka.");
-pub(crate) const MAX_MESSAGES: Opt = value("max-messages", "N", "Ends after this number of records.");
+pub(crate) const MAX_MESSAGES: Opt = value("max-messages", "N", "Exits after this number of records.");
 pub(crate) const PROPERTY: Opt = value("property", "KEY=VALUE", "Deprecated. Use --formatter-property.");
-pub(crate) const TIMEOUT_MS: Opt = value("timeout-ms", "MS", "Ends when no record has come for this time.");
+pub(crate) const TIMEOUT_MS: Opt = value("timeout-ms", "MS", "Exits if no record arrives for this long.");
 pub(crate) const TOPIC: Opt = value("topic", "NAME", "The topic to read.");
 pub(crate) const VALUE_DESERIALIZER: Opt =
     value("value-deserializer", "CLASS", "Java class for values, such as the LongDeserializer of Kafka.");

@@ -1,4 +1,4 @@
-//! Reads the options that both tools have.
+//! Builds the limits, client settings and formatter from the options that both console consumers share.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,17 +10,17 @@ use crate::{
     options::Given,
 };
 
-/// The conditions that end a consumer. `None` is no limit.
+/// The conditions under which a consumer exits. `None` means no limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// Number of records to print.
     pub records: Option<u64>,
-    /// Longest time without a record.
+    /// Maximum time to wait for the next record.
     pub silence: Option<Duration>,
 }
 
 impl Limits {
-    /// Reads `--max-messages` and `--timeout-ms`. A negative number is no limit.
+    /// Reads `--max-messages` and `--timeout-ms`. A negative number means no limit.
     pub(crate) fn of(given: &Given) -> Result<Self> {
         let limit = |option| given.number::<i64>(option).map(|found| u64::try_from(found?).ok());
         Ok(Self { records: limit("max-messages")?, silence: limit("timeout-ms")?.map(Duration::from_millis) })

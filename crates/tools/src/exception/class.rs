@@ -1,4 +1,4 @@
-//! The Java class of an exception. Kafka's tools choose by the class how they report an error.
+//! The Java class of an exception, which determines how Kafka's tools report the error.
 
 use std::fmt;
 
@@ -9,19 +9,20 @@ use super::errors;
 /// The class of an [`Exception`](super::Exception). It is displayed as its full Java name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// A wrong argument. Some tools print their usage after such an exception.
+    /// An invalid argument. Some tools print their usage after such an exception.
     IllegalArgument,
-    /// A text that is not a number.
+    /// A string that cannot be parsed as a number.
     NumberFormat,
     /// A file that does not exist.
     NoSuchFile,
     /// An error that needs no stack trace.
     Terse,
-    /// An error of joptsimple, the parser of options, with the name of its class in that package.
+    /// An error from joptsimple, the option parser of Kafka's tools. Holds the class name within that
+    /// package.
     OptionParser(&'static str),
     /// The exception of one of Kafka's error codes.
     Code(ErrorCode),
-    /// A class that is only printed, with its full name.
+    /// Any other class, by its fully qualified name. It gets no special handling.
     Other(&'static str),
 }
 

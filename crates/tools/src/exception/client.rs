@@ -1,4 +1,4 @@
-//! Turns errors of the client into the exceptions of Kafka's admin client.
+//! Converts errors of Ottla's client into the exceptions that Kafka's admin client would throw.
 
 use ottla_client::{Abort, Action, Error, Failure};
 use ottla_types::{ErrorCode, TopicPartition};

@@ -1,15 +1,16 @@
-//! Exceptions of Kafka's error codes: their classes and their texts.
+//! Maps Kafka's error codes to their exception classes and default messages.
 
 use ottla_types::ErrorCode;
 
-/// Defines the function of this file from a table: code, class below `org.apache.kafka.common`, default text.
+/// Generates `exception` from a table. Each row has an error code, a class name relative to
+/// `org.apache.kafka.common`, and the default message.
 macro_rules! exceptions {
     ($($code:ident $class:literal $text:literal;)*) => {
-        /// Returns the full class name and the default text of a code.
+        /// Returns the fully qualified class name and the default message for an error code.
         pub(super) fn exception(code: ErrorCode) -> (&'static str, &'static str) {
             match code {
                 $(ErrorCode::$code => (concat!("org.apache.kafka.common.", $class), $text),)*
-                // Clients treat codes of newer versions in the same way.
+                // Kafka's clients also treat unknown codes from newer versions as `UNKNOWN_SERVER_ERROR`.
                 _ => exception(ErrorCode::UNKNOWN_SERVER_ERROR),
             }
         }

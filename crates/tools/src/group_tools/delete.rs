@@ -1,4 +1,4 @@
-//! `--delete-offsets`, and the outcome of `--delete`.
+//! Implements `--delete-offsets`, and prints the results of `--delete`.
 
 use ottla_types::{ErrorCode, SharedSort as _, TopicPartition};
 
@@ -62,7 +62,7 @@ pub(crate) async fn delete_offsets(
         };
         results.push((at, error));
     }
-    // Kafka's tool compares texts, so partition 10 comes before partition 2.
+    // Kafka's tool sorts by string, so partition 10 comes before partition 2.
     results.shared_sort_by_key(|(at, _)| format!("{}{}", at.topic, at.partition));
     headline(group, first, console);
     let mut table = Table::new(results);

@@ -1,4 +1,4 @@
-//! Lists of share groups and of Streams groups.
+//! Lists share groups and Streams groups.
 
 use super::{known, selected};
 use crate::{
@@ -48,7 +48,7 @@ impl GroupType {
         Ok(self.all(client).await?.into_iter().map(|group| group.id).collect())
     }
 
-    /// Returns the groups with these states. Without states, these are all.
+    /// Returns the groups that are in one of `states`, or all groups if `states` is empty.
     async fn in_states(self, client: &Client, states: &[String]) -> Result<Vec<GroupListing>> {
         let mut groups =
             client.groups(&[self.name.to_owned()], states).await.map_err(Exception::from_future)?;

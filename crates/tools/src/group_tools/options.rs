@@ -1,9 +1,9 @@
-//! Options that mean the same in several tools.
+//! Command line options shared by the group tools.
 
 use crate::options::{Opt, flag, optional, value};
 
 pub(crate) const BY_DURATION: Opt =
-    value("by-duration", "PnDTnHnMnS", "With --reset-offsets: to the first record of this last period.");
+    value("by-duration", "PnDTnHnMnS", "With --reset-offsets: to the first record since this long ago.");
 pub(crate) const DRY_RUN: Opt = flag("dry-run", "With --reset-offsets: only shows the new offsets.");
 pub(crate) const EXECUTE: Opt = flag("execute", "With --reset-offsets: commits the new offsets.");
 pub(crate) const EXPORT: Opt =
@@ -15,10 +15,10 @@ pub(crate) const SHIFT_BY: Opt =
 pub(crate) const STATE: Opt = optional(
     "state",
     "STATE,...",
-    "With --describe or --list: the state. A list selects groups with these states.",
+    "With --describe or --list: shows the state. With a value, lists only groups in these states.",
 );
 pub(crate) const TIMEOUT: Opt =
-    value("timeout", "MS", "Longest time for a request, in milliseconds. The default is 30000.");
+    value("timeout", "MS", "Timeout for a request, in milliseconds. The default is 30000.");
 pub(crate) const TO_CURRENT: Opt = flag("to-current", "With --reset-offsets: to the committed offsets.");
 pub(crate) const TO_DATETIME: Opt =
     value("to-datetime", "TIME", "With --reset-offsets: to the first record since 2026-01-31T00:00:00.000.");

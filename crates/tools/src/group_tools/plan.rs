@@ -1,4 +1,5 @@
-//! Files of `--export` and `--from-file`: lines with `topic,partition,offset`, or with the group before them.
+//! The CSV format of `--export` and `--from-file`. Each line is either `topic,partition,offset` or
+//! `group,topic,partition,offset`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use ottla_types::TopicPartition;
 use super::reset::Offsets;
 use crate::exception::{Exception, Result};
 
-/// Returns the lines for new offsets. `order` sorts the partitions of a group.
+/// Formats new offsets as CSV. `order` sorts the partitions of a group.
 pub(super) fn write(
     resets: &[(String, Offsets)],
     one_group: bool,
@@ -25,9 +26,9 @@ pub(super) fn write(
     text
 }
 
-/// Quotes a text as Kafka's tool does: if it is long or has special characters.
+/// Quotes a field if it is long or contains special characters, as Kafka's tool does.
 fn quoted(text: &str) -> String {
-    /// Longer texts are always quoted, because looking for special characters would take too long.
+    /// Kafka's tool always quotes fields longer than this, to avoid scanning them for special characters.
     const CHECKED: usize = 24;
     match text.chars().count() > CHECKED || text.chars().any(|c| c < '-') {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
@@ -35,7 +36,8 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// Reads a file. Returns the offsets of each group. If there is one group, the lines may lack it.
+/// Reads a file and returns the offsets of each group. If `groups` has exactly one element, lines may omit
+/// the group.
 ///
 /// # Errors
 /// The file cannot be read, or a line is malformed.

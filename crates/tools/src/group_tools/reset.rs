@@ -1,4 +1,5 @@
-//! `--reset-offsets`.
+//! The logic of `--reset-offsets` that the group tools share: selecting partitions, computing their new
+//! offsets and printing the result.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +19,14 @@ use crate::{
 /// New offsets of one group.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// Most partitions in one response.
+/// Maximum number of partitions per response when topics are described.
 const LIMIT: i32 = 2000;
 
 /// Column widths for new offsets of consumer groups and share groups.
 pub(crate) const WIDTHS: [Width; 4] = [Width::AtLeast(15), Width::AtLeast(15), Width::Fixed(10), Width::Open];
 
-/// Prints the new offsets of groups: as a file for `--export`, else in a table. `widths` are for the
-/// group, topic, partition and offset.
+/// Prints the new offsets of groups, as CSV with `--export` and as a table otherwise. `widths` are the widths
+/// of the group, topic, partition and offset columns.
 pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, widths: [Width; 4], console: &mut Console) {
     if given.has("export") {
         console.line(plan::write(resets, given.values("group").len() == 1, ordered));
@@ -43,8 +44,8 @@ pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, widths: [Width; 
     }
 }
 
-/// True if the group's offsets can be reset, because it has no members. Otherwise prints an error. `state`
-/// is the group's state, or the reason why it has none.
+/// Returns true if the group has no members or does not exist, so that its offsets can be reset. Otherwise
+/// prints an error. `state` is the group's state, or the error from describing the group.
 pub(crate) fn is_inactive(id: &str, state: Result<String>, console: &mut Console) -> Result<bool> {
     match state {
         Ok(state) if ["Empty", "Dead"].contains(&state.as_str()) => Ok(true),
@@ -66,7 +67,8 @@ fn ordered(offsets: &Offsets) -> Vec<(&TopicPartition, i64)> {
     java::partition_order(all, |(at, _)| at)
 }
 
-/// Returns the partitions that the values of an option select. Only `--from-file` needs none.
+/// Returns the partitions that the values of `option` select. An empty selection is an error, except with
+/// `--from-file`.
 pub(crate) async fn named(client: &Client, given: &Given, option: &str) -> Result<Vec<TopicPartition>, Exit> {
     let mut partitions = Vec::new();
     for topic in given.values(option) {
@@ -118,7 +120,7 @@ pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartiti
     check(|leader| leader.is_some_and(|id| id < 0), ErrorCode::LEADER_NOT_AVAILABLE, "have no leader")
 }
 
-/// One choice of new offsets.
+/// An offset reset for one group.
 pub(crate) struct Reset<'a> {
     pub client: &'a Client,
     pub given: &'a Given,
@@ -172,7 +174,8 @@ impl Reset<'_> {
         offsets(self.client, self.partitions, spec).await
     }
 
-    /// Returns the offsets of the first records since a time. A partition without such a record gets its end.
+    /// Returns the offset of the first record at or after a timestamp in each partition. If a partition has
+    /// no such record, its log end offset is used.
     async fn since(&mut self, millis: i64) -> Result<Offsets> {
         let mut found = self.at(Spec(millis)).await?;
         let without: Vec<TopicPartition> =
@@ -205,7 +208,7 @@ impl Reset<'_> {
         self.within_range(wanted).await
     }
 
-    /// Returns the committed offsets. Partitions without one get their end.
+    /// Returns the committed offsets, or the log end offset for partitions without one.
     async fn current(&self) -> Result<Offsets> {
         let mut committed = self.committed().await?;
         committed.retain(|at, _| self.partitions.contains(at));
@@ -228,7 +231,7 @@ impl Reset<'_> {
         }
     }
 
-    /// Replaces offsets outside of the log by its first or last offset.
+    /// Clamps each offset to the range between the partition's earliest and latest offset.
     async fn within_range(&self, wanted: Offsets) -> Result<Offsets> {
         let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
         let first = offsets(self.client, &partitions, Spec::EARLIEST).await?;

@@ -7,8 +7,8 @@ use crate::{
     hints,
 };
 
-/// Parses `2026-01-31T00:00:00.000` with an optional zone, such as `Z`, `+01` or `+01:30`. Without a zone,
-/// the time is in UTC. Returns milliseconds since 1970.
+/// Parses `2026-01-31T00:00:00.000` with an optional time zone, such as `Z`, `+01` or `+01:30`. The default
+/// is UTC. Returns milliseconds since the Unix epoch.
 ///
 /// # Errors
 /// Java's exception for a malformed time.
@@ -42,7 +42,7 @@ pub(super) fn datetime(text: &str) -> Result<i64> {
     parsed().ok_or_else(|| wrong(format!("Unparseable date: \"{shown}\"")))
 }
 
-/// Parses a zone. A missing one is UTC.
+/// Parses a time zone offset. An empty string means UTC.
 fn offset(text: &str) -> Option<UtcOffset> {
     if ["", "Z"].contains(&text) {
         return Some(UtcOffset::UTC);
@@ -72,7 +72,7 @@ pub(super) fn duration(text: &str) -> Result<i64> {
 mod tests {
     use super::*;
 
-    /// Java 17 returned the expected values.
+    /// The expected values were produced by Java 17.
     #[test]
     fn parses_times_with_and_without_zone() {
         for (text, millis) in [

@@ -1,7 +1,7 @@
 //! Names of the settings of Kafka's clients.
 
-/// Keys of the admin client, the producer and the consumer of Kafka 4.4, separated by spaces. The list also
-/// has the keys that the tools ignore, so that no valid key looks like a mistake.
+/// The properties of Kafka 4.4's admin client, producer and consumer, separated by spaces. The list includes
+/// properties that the tools ignore, so that no valid property is reported as a typo.
 pub(super) const CLIENT_KEYS: &str = "\
     acks allow.auto.create.topics auto.commit.interval.ms auto.offset.reset batch.size \
     bootstrap.controllers bootstrap.resolve.timeout.ms bootstrap.servers buffer.memory \

@@ -1,4 +1,4 @@
-//! ACLs with Kafka's numbers, and their texts.
+//! ACLs with the numeric codes of Kafka's protocol, and their formatting.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,7 @@ use std::{
 
 use ottla_security_core::acl::{Operation, ResourceKind};
 
-/// Value of each numeric field of a filter that matches everything.
+/// The wildcard value for any numeric field of a filter.
 pub(super) const ANY: i8 = 1;
 /// The operation that stands for all operations.
 pub(super) const ALL: i8 = 2;
@@ -17,21 +17,22 @@ pub(super) const DENY: i8 = 2;
 pub(super) const ALLOW: i8 = 3;
 /// Pattern type for the exact name of a resource.
 pub(super) const LITERAL: i8 = 3;
-/// Pattern type for the beginning of a name.
+/// Pattern type for a prefix of resource names.
 pub(super) const PREFIXED: i8 = 4;
 /// The pattern types with their names.
 pub(super) const PATTERN_TYPES: [(i8, &str); 4] =
     [(ANY, "ANY"), (2, "MATCH"), (LITERAL, "LITERAL"), (PREFIXED, "PREFIXED")];
 
-/// Entries by their resources. Kafka's tool prints both in a random order, and this one sorts them.
+/// ACL entries by resource pattern. Kafka's tool prints both in an arbitrary order, whereas this one sorts
+/// them.
 pub(super) type Acls = BTreeMap<Pattern, BTreeSet<Entry>>;
 
-/// The resources of an ACL, or a filter for them.
+/// The resource pattern of an ACL, or a filter for such patterns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pattern {
-    /// Number of a [`ResourceKind`].
+    /// Protocol code of a [`ResourceKind`].
     pub kind: i8,
-    /// Name of the resource, or its beginning.
+    /// Name of the resource, or a prefix of names.
     pub name: String,
     /// One of [`PATTERN_TYPES`].
     pub matching: i8,
@@ -44,13 +45,13 @@ pub(super) struct Entry {
     pub principal: String,
     /// Address of the client, or `*`.
     pub host: String,
-    /// Number of an [`Operation`], or [`ALL`].
+    /// Protocol code of an [`Operation`], or [`ALL`].
     pub operation: i8,
     /// [`ALLOW`] or [`DENY`].
     pub permission: i8,
 }
 
-/// Returns the name of a kind of resources, such as `TRANSACTIONAL_ID`.
+/// Returns the name of a resource type, such as `TRANSACTIONAL_ID`.
 pub(super) fn kind_name(kind: i8) -> &'static str {
     ResourceKind::ALL.into_iter().find(|one| *one as i8 == kind).map_or("UNKNOWN", ResourceKind::code_name)
 }
@@ -66,7 +67,7 @@ pub(super) fn pattern_type_name(matching: i8) -> &'static str {
     PATTERN_TYPES.iter().find(|(code, _)| *code == matching).map_or("UNKNOWN", |(_, name)| name)
 }
 
-/// Returns entries on separate lines, each after a tab.
+/// Formats entries one per line, each indented by a tab.
 pub(super) fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     entries.into_iter().map(|entry| format!("\t{entry}")).collect::<Vec<_>>().join("\n")
 }

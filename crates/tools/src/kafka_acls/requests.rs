@@ -1,4 +1,4 @@
-//! Requests that read and change ACLs. Each fails with the first error of the cluster.
+//! Requests that read and change ACLs. Each function fails with the first error that the cluster returns.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,8 @@ pub(super) async fn create(client: &Client, to: &Pattern, entries: &BTreeSet<Ent
     client.create_acls(entries.iter().map(creation).collect()).await.map_err(Exception::from_future)
 }
 
-/// Removes entries from the resources that match a filter. Without entries, it removes all of them.
+/// Removes entries from the resources that match a filter. If `entries` is empty, it removes all of their
+/// entries.
 pub(super) async fn delete(client: &Client, from: &Pattern, entries: &BTreeSet<Entry>) -> Result<()> {
     let filter = |entry: Option<&Entry>| {
         DeleteAclsFilter::default()

@@ -1,4 +1,4 @@
-//! The ACLs that the options describe.
+//! Builds ACLs from the command line options.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::{
     options::Given,
 };
 
-/// Options that name resources, each with the kind of its resources.
+/// Options that name resources, each with its resource type.
 const RESOURCES: [(&str, ResourceKind); 5] = [
     ("topic", ResourceKind::Topic),
     ("group", ResourceKind::Group),
@@ -56,10 +56,10 @@ pub(super) fn patterns(given: &Given) -> Result<BTreeSet<Pattern>> {
     Ok(patterns)
 }
 
-/// Returns the ACLs to add or to remove. Without principals, each resource has no entries.
+/// Returns the ACLs to add or to remove. If no principal is given, each resource has an empty set of entries.
 ///
 /// # Errors
-/// No resource is named, a principal is malformed, or an operation does not fit its resource.
+/// No resource is given, a principal is malformed, or an operation is not supported by its resource type.
 pub(super) fn acls(given: &Given) -> Result<Acls, Exit> {
     let mut patterns = patterns(given)?;
     if patterns.is_empty() {
@@ -89,7 +89,8 @@ pub(super) fn acls(given: &Given) -> Result<Acls, Exit> {
     Ok(acls)
 }
 
-/// Returns the operations for resources of a kind. The roles of producers and consumers have none for some.
+/// Returns the operations that the options select for a resource type. With `--producer` or `--consumer`, the
+/// result is empty for resource types that these roles do not need.
 fn operations(given: &Given, kind: i8) -> Vec<i8> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     const ROLES: [(&str, ResourceKind, &[Operation]); 5] = [
@@ -110,13 +111,13 @@ fn operations(given: &Given, kind: i8) -> Vec<i8> {
     }
 }
 
-/// Returns the number of an operation such as `ClusterAction`, or 0 for an unknown name.
+/// Returns the protocol code of an operation such as `ClusterAction`, or 0 for an unknown name.
 fn operation(name: &str) -> i8 {
     let mut known = Operation::ALL.into_iter().map(|operation| operation as i8).chain([ALL]);
     known.find(|code| operation_name(*code).replace('_', "").eq_ignore_ascii_case(name.trim())).unwrap_or(0)
 }
 
-/// Returns the operations that have a meaning for resources of a kind.
+/// Returns the operations that a resource type supports.
 fn supported(kind: i8) -> Vec<i8> {
     use Operation as O;
     let operations: &[Operation] = match ResourceKind::ALL.into_iter().find(|one| *one as i8 == kind) {
@@ -174,7 +175,7 @@ mod tests {
     use super::*;
     use crate::kafka_acls::SYNTAX;
 
-    /// Returns the kind and the operation of each ACL, or the first line of the refusal.
+    /// Returns the resource type and the operation of each ACL, or the first line of the error message.
     fn wanted(options: &str) -> String {
         let args: Vec<_> = format!("--allow-principal User:a {options}").split(' ').map(Into::into).collect();
         match acls(&SYNTAX.parse(&args).expect("known options")) {

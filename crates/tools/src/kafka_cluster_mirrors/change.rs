@@ -1,4 +1,4 @@
-//! The actions that change a mirror, apart from the switch.
+//! The actions that change a mirror, except for the cutover (`--stop`).
 
 use anyhow::{Result, anyhow, bail};
 use ottla_mirror_core::{Action, Problem, Status};
@@ -10,13 +10,14 @@ use tokio::time::sleep;
 use super::{Mirror, mirror::POLL};
 use crate::{client, cluster::count};
 
-/// Most looks at partitions that are being compared. Then the tool shows them as they are.
+/// Maximum number of polls while leaders compare their partitions with the source. After that, the tool
+/// prints the current state.
 const MAX_POLLS: usize = 100;
-/// Most topics in one request of `--start`. Further ones get another request.
+/// Maximum number of topics per request for `--start`.
 const MAX_STARTED: usize = 50;
 
 impl Mirror<'_> {
-    /// Creates or alters the mirror, after each broker has tried the settings.
+    /// Creates or alters the mirror, after every broker has tested the settings against the source.
     pub(super) async fn configure(
         &mut self,
         file: &str,
@@ -40,12 +41,13 @@ impl Mirror<'_> {
         ));
         let notes = self.copy_topics().await?.notes;
         if !notes.iter().any(|note| note.is_error) {
-            self.say("Follow it with --describe --watch, and switch with --stop --drain.");
+            self.say("Follow it with --describe --watch, and cut over with --stop --drain.");
         }
         Ok(self.say_problems(&Status { notes, ..Status::default() }))
     }
 
-    /// Lets the first broker copy the topics now. That broker may not know a new mirror yet.
+    /// Asks the broker with the lowest id to copy the source's topics, configs and ACLs now. Retries on
+    /// errors, because that broker may not know about a new mirror yet.
     async fn copy_topics(&self) -> Result<Status> {
         for _ in 0..10 {
             sleep(POLL).await;
@@ -83,7 +85,7 @@ impl Mirror<'_> {
             );
         }
         if names.is_empty() && found.topics.values().any(|topic| topic.state() == MirrorState::Paused) {
-            bail!("these topics are copies already. Use --resume for the paused ones");
+            bail!("these topics are already mirror topics. Use --resume for the paused ones");
         }
         for names in names.chunks(MAX_STARTED) {
             self.alter(Change::Start(names.to_vec())).await?;
@@ -108,7 +110,7 @@ impl Mirror<'_> {
         });
         let consents: Vec<_> = consents.collect();
         if consents.is_empty() {
-            self.say("Nothing was changed, because no partition waits for this consent.");
+            self.say("Nothing was changed, because these options apply to no failed partition.");
             return Ok(self.say_problems(&status));
         }
         for consents in consents.chunks(MAX_PARTITIONS) {
@@ -122,7 +124,8 @@ impl Mirror<'_> {
             Consent::Truncate { offset, .. } => Some((topic.clone(), *index, *offset)),
             Consent::Skip(_) => None,
         });
-        // A group that has read the removed records would skip those that take their offsets.
+        // Lower the committed offsets first. Otherwise, a group that has read the truncated records would
+        // skip the new records that reuse their offsets.
         if !self.ask(Action::LowerOffsets(ends.collect())).await?.covers_all_groups() {
             bail!("a group coordinator of this cluster is not ready. Repeat the command");
         }
@@ -130,7 +133,8 @@ impl Mirror<'_> {
         for (topic, index, consent) in consents {
             self.say(match consent {
                 Consent::Truncate { offset, .. } => format!(
-                    "{topic}-{index}: the records from offset {offset} on go to {topic}-{index}.*-stray in the leader's log dir."
+                    "{topic}-{index}: the records from offset {offset} on go to {topic}-{index}.*-stray \
+                     in the leader's log directory."
                 ),
                 Consent::Skip(offset) => format!("{topic}-{index}: records before offset {offset} may be missing or deleted here."),
             });
@@ -138,10 +142,11 @@ impl Mirror<'_> {
         Ok(())
     }
 
-    /// Prints the problems that remain. `is_mended` is true for failures that are about to end.
+    /// Waits for the comparison with the source, and prints the remaining problems. `is_mended` returns true
+    /// for failures that this command has just repaired, and that are therefore about to disappear.
     async fn say_outcome(&mut self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
         let is_compared = self.wait_until_compared(is_mended).await?;
-        // Configs and new partitions have waited for the comparison.
+        // Configs and new partitions could not be copied before the comparison, so copy them now.
         self.ask(Action::CopyTopics).await?;
         if is_compared {
             self.wait_until_compared(is_mended).await?;
@@ -149,7 +154,7 @@ impl Mirror<'_> {
         Ok(self.say_problems(&self.ask(Action::Describe).await?))
     }
 
-    /// Waits until each partition is copied or has failed. False if that takes too long.
+    /// Waits until every partition is either being mirrored or has failed. Returns false on timeout.
     async fn wait_until_compared(&self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
         for _ in 0..MAX_POLLS {
             sleep(POLL).await;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{Mirror, meter::Meter};
 use crate::table::{Table, Width};
 
-/// Lag in milliseconds up to which a copy of a busy source has caught up.
+/// Maximum lag in milliseconds at which a mirrored partition counts as caught up with a busy source.
 const CAUGHT_UP_MS: i64 = 2_000;
 
 fn rows(mirror: &Status, only_failed: bool) -> Vec<Row<'_>> {
@@ -47,7 +47,7 @@ impl Mirror<'_> {
         if self.is_json {
             self.print_json(&mirrors, only_failed);
         } else if mirrors.is_empty() {
-            self.say("This cluster has no mirror. --create makes one.");
+            self.say("This cluster has no mirror. Use --create to create one.");
         } else {
             for mirror in &mirrors {
                 self.print_tables(mirror, only_failed);
@@ -82,7 +82,8 @@ impl Mirror<'_> {
         }
     }
 
-    /// Prints each cause once, with its partitions. Returns true if none is an error.
+    /// Prints each problem once, with the affected partitions, followed by the mirror's notes. Returns true
+    /// if the mirror is healthy.
     pub(super) fn say_problems(&mut self, mirror: &Status) -> bool {
         let mut causes = BTreeMap::<String, FirstFew>::new();
         for Row { topic, index, reason, .. } in mirror.rows() {
@@ -141,7 +142,7 @@ fn partition_json(row: &Row<'_>) -> Value {
     })
 }
 
-/// Returns the first partition that can still catch up, with its reason.
+/// Describes the first partition that is behind and can still catch up, with the reason why it is behind.
 fn first_behind(mirror: &Status) -> Option<String> {
     let is_behind = |row: &Row<'_>| {
         ["MIRRORING", "WAITING", "OFFLINE"].contains(&row.state)

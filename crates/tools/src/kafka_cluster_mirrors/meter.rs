@@ -1,4 +1,5 @@
-//! Progress on standard error: one changing line on a terminal, and a line now and then elsewhere.
+//! Reports progress on standard error: as a single line that is updated in place on a terminal, and as
+//! periodic lines otherwise.
 
 use std::time::Duration;
 
@@ -8,14 +9,14 @@ use ottla_types::{Clock, Millis, SystemClock};
 
 use crate::console;
 
-/// Milliseconds between two lines without a terminal. A shorter wait prints none.
+/// Milliseconds between progress lines if standard error is not a terminal. A shorter wait prints nothing.
 const LINE_MS: i64 = 5_000;
 
 pub(super) struct Meter {
     clock: SystemClock,
     bar: ProgressBar,
     printed: Millis,
-    /// The highest lag so far, with its time.
+    /// The highest lag so far and when it was seen, which are used to estimate the remaining time.
     peak: (i64, Millis),
 }
 
@@ -35,7 +36,8 @@ impl Meter {
         self.clock.ticks()
     }
 
-    /// Shows the lag of the copies and the time left. Without a lag, it shows `reason`.
+    /// Shows the total lag of the mirrored partitions and the estimated time left. If the lag is zero, it
+    /// shows `reason` instead.
     pub(super) fn show(&mut self, mirrors: &[Status], reason: &str) {
         let now = self.now();
         let copies =
@@ -47,7 +49,7 @@ impl Meter {
         let text = match Duration::try_from_secs_f64(seconds) {
             _ if lag == 0 => format!("Waiting: {reason}"),
             Ok(left) => format!("{lag} records to copy, about {} left", HumanDuration(left)),
-            Err(_) => format!("{lag} records to copy, and the lag does not shrink yet"),
+            Err(_) => format!("{lag} records to copy, and the lag is not shrinking yet"),
         };
         if self.bar.is_hidden() && now.since(self.printed) >= LINE_MS {
             self.printed = now;

@@ -1,4 +1,5 @@
-//! Asks the brokers about a mirror, and joins their answers.
+//! Queries the brokers about a mirror and merges their responses, because each broker only reports on its own
+//! partitions and groups.
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
@@ -11,7 +12,7 @@ use ottla_types::NodeId;
 
 use crate::console::{self, Console};
 
-/// Time between two looks at a change that is under way.
+/// Interval between polls while a change is in progress.
 pub(super) const POLL: Duration = Duration::from_millis(200);
 
 /// The mirror and the topics that the command line names.
@@ -25,7 +26,7 @@ pub(super) struct Mirror<'a> {
 }
 
 impl Mirror<'_> {
-    /// Prints a line for people.
+    /// Prints a human-readable line. With `--json`, it goes to standard error.
     pub(super) fn say(&mut self, text: impl Display) {
         if self.is_json {
             return console::error(&format!("{text}\n"));
@@ -34,7 +35,8 @@ impl Mirror<'_> {
         self.console.flush();
     }
 
-    /// Returns the joined reports by mirror. A broker without an answer becomes a note.
+    /// Sends `action` to the brokers, and returns one merged status per mirror. The failure of a broker
+    /// becomes an error note in each status.
     async fn ask_all(&self, action: Action) -> Result<Vec<Status>> {
         let mut brokers: Vec<NodeId> =
             self.client.cluster().await?.nodes.iter().map(|node| node.id).collect();
@@ -65,7 +67,7 @@ impl Mirror<'_> {
         Box::pin(self.ask_all(Action::Describe)).await
     }
 
-    /// Returns the joined report about the named mirror.
+    /// Sends `action` to the brokers, and returns the merged status of the named mirror.
     pub(super) async fn ask(&self, action: Action) -> Result<Status> {
         let status = Box::pin(self.ask_all(action)).await?.pop();
         status.ok_or_else(|| anyhow!("there is no mirror {}. See --list", self.name))
@@ -86,8 +88,8 @@ impl Mirror<'_> {
             .map_err(|error| anyhow!(explain(&error)))
     }
 
-    /// Changes the topics of `status` that are copies, in steps that fit into the metadata log. Returns their
-    /// number.
+    /// Applies `change` to the topics of `status` whose cutover has not begun, and returns their number. The
+    /// topics are split across requests, so that each change fits into the metadata log.
     pub(super) async fn alter_copies(
         &self,
         status: &Status,

@@ -1,4 +1,7 @@
-//! `--stop`: the planned switch, and the one for an emergency.
+//! `--stop`: the cutover, which makes mirror topics writable.
+//!
+//! A planned cutover (`--drain`) first waits until everything has been copied and the source is idle. An
+//! emergency cutover works without the source, and reports what may have been lost.
 
 use anyhow::{Result, bail};
 use ottla_mirror_core::{
@@ -12,19 +15,21 @@ use tokio::time::sleep;
 use super::{Mirror, meter::Meter, mirror::POLL};
 use crate::cluster::{count, few};
 
-/// Milliseconds for which a broker may still show a stopping topic as a copy. Then the switch is repeated.
+/// Milliseconds during which a broker may still report a stopping topic as a mirror topic. If it still does
+/// after that, the cutover counts as canceled and is retried.
 const NOTICE_MS: i64 = 3_000;
 const IF_LOST: &str = "Hint: If the source is lost, use --stop without --drain.";
 
 impl Mirror<'_> {
-    /// Returns false if a planned switch has left records behind.
+    /// Performs the cutover. Returns false if a planned cutover has left records behind.
     pub(super) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
         let mut meter = Meter::new();
         let deadline = meter.now().plus(i64::from(timeout_s) * 1000);
         let mut status = self.chosen().await?;
-        // This changes nothing, but shows a missing permission before the long wait.
+        // This request changes nothing, but reveals a missing permission before the long wait.
         self.alter(Change::Resume(Vec::new())).await?;
-        // A new topic can join until the last one has stopped. The brokers can also cancel a switch.
+        // Repeat until every topic has stopped, because new topics can join the mirror until then, and
+        // because the brokers can cancel a cutover.
         loop {
             if is_planned {
                 status = Box::pin(self.drain(&mut meter, deadline)).await?;
@@ -40,7 +45,7 @@ impl Mirror<'_> {
             }
             let after = self.wait_until_writable(&status, &mut meter, deadline).await?;
             if let Some(name) = status.topics.keys().find(|name| !after.topics.contains_key(*name)) {
-                bail!("the topic {name} was deleted here during its switch. See --describe for the others");
+                bail!("the topic {name} was deleted here during its cutover. See --describe for the others");
             }
             status = after;
             if !status.topics.values().any(|topic| topic.state().precedes_switch()) {
@@ -49,7 +54,7 @@ impl Mirror<'_> {
         }
         drop(meter);
         self.say(format!(
-            "Switched {}. Clients can write to this cluster now.",
+            "Cut over {}. Clients can write to this cluster now.",
             count(status.topics.len(), "topic")
         ));
         if is_planned {
@@ -59,7 +64,8 @@ impl Mirror<'_> {
         Ok(is_exact || !is_planned)
     }
 
-    /// Waits until nothing is missing. Returns the topics for which that holds.
+    /// Waits until the mirror has copied everything from the source. Returns the status of the drained
+    /// topics.
     async fn drain(&self, meter: &mut Meter, deadline: Millis) -> Result<Status> {
         let mut drain = Drain::default();
         loop {
@@ -73,7 +79,7 @@ impl Mirror<'_> {
             };
             let Err(reason) = verdict else { return Ok(logs) };
             if meter.now() >= deadline {
-                bail!("the time is over, and the topics are still copies: {reason}\n{IF_LOST}");
+                bail!("timed out, and the topics are still mirror topics: {reason}\n{IF_LOST}");
             }
             meter.show(&[logs], &reason);
             sleep(2 * POLL).await;
@@ -82,7 +88,7 @@ impl Mirror<'_> {
 
     async fn round(&self) -> Result<Round> {
         let topics = self.ask(Action::CopyTopics).await?;
-        // Each further query would wait for a dead source, too.
+        // Fail early, because each further query would also wait for the unreachable source.
         if let Some(note) = topics.notes.iter().find(|note| note.is_error && note.topic.is_none()) {
             bail!("{}", note.text);
         }
@@ -93,7 +99,8 @@ impl Mirror<'_> {
         })
     }
 
-    /// Returns the state when the topics of `stopped` are writable, or when one of them is a copy again.
+    /// Waits until the topics of `stopped` are writable, or until one of them is a mirror topic again because
+    /// its cutover was canceled. Returns the status at that point.
     async fn wait_until_writable(
         &self,
         stopped: &Status,
@@ -121,7 +128,7 @@ impl Mirror<'_> {
                 Err(error) => error.to_string(),
             };
             if meter.now() >= deadline {
-                bail!("the time is over, but the brokers go on with the switch: {reason}");
+                bail!("timed out, but the brokers continue the cutover: {reason}");
             }
             meter.show(&[], &reason);
         }
@@ -146,13 +153,13 @@ impl Mirror<'_> {
         if !is_planned {
             if let Some(ms) = oldest_ms {
                 self.say(format!(
-                    "Records that the source has got in the last {} s may be missing.",
+                    "Records that the source received in the last {} s may be missing.",
                     ms / 1000 + 1
                 ));
             }
             if unseen.count() > 0 {
                 self.say(format!(
-                    "The loss is unknown for {unseen}: the present leaders have not reached the source."
+                    "The loss is unknown for {unseen}: the current leaders have not reached the source."
                 ));
             }
             self.say("Groups continue at their last copied offsets, and may repeat records.");
@@ -164,7 +171,7 @@ impl Mirror<'_> {
 fn known_losses(partition: &PartitionStatus) -> Vec<String> {
     let mut losses = Vec::new();
     if let Some(fork) = partition.fork {
-        losses.push(format!("the copy had failed. From offset {fork} on, the source may have other records"));
+        losses.push(format!("mirroring had failed. From offset {fork} on, the source's records may differ"));
     }
     if let Some(end) = partition.source_offset.filter(|end| *end > partition.offset) {
         losses.push(format!("only the source has the offsets {} to {}", partition.offset, end - 1));

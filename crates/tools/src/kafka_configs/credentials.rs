@@ -22,7 +22,7 @@ use crate::{
     random::random,
 };
 
-/// Value of a credential. The iterations are optional.
+/// Syntax of a credential value. The iteration count is optional.
 static VALUE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("^(?:iterations=(-?[0-9]*),)?password=(.*)$").expect("a valid pattern"));
 
@@ -55,8 +55,8 @@ pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut
     Ok(())
 }
 
-/// Sets and removes credentials of a user. All keys must be names of mechanisms. The password stays here: the
-/// cluster only gets a hash.
+/// Sets and removes credentials of a user. All keys must be mechanism names. The password is salted and
+/// hashed locally, so it is never sent to the cluster.
 pub(super) async fn alter(client: &Client, user: &str, changes: &Changes) -> Result<()> {
     let mut random = random();
     let mut upsertions = Vec::new();

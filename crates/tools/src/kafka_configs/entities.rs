@@ -1,4 +1,4 @@
-//! Entities on the command line: their types and names.
+//! Parses and validates the entity types and names on the command line.
 
 use crate::{
     exception::{Exception, Result},
@@ -21,7 +21,7 @@ const NAMED: [(&str, &str); 8] = [
     ("group", "groups"),
 ];
 
-/// Options that stand for the defaults of a type.
+/// Options that select the default entity of a type.
 const DEFAULTS: [(&str, &str); 4] = [
     ("client-defaults", "clients"),
     ("user-defaults", "users"),
@@ -29,16 +29,17 @@ const DEFAULTS: [(&str, &str); 4] = [
     ("ip-defaults", "ips"),
 ];
 
-/// The types and names of one call. An empty name stands for the defaults of a type.
+/// The entity types and names on the command line. An empty name stands for the default entity of its type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entities {
-    /// Types, at least one. Only `users` and `clients` can be together.
+    /// The entity types, at least one. Only `users` and `clients` can be combined.
     pub kinds: Vec<&'static str>,
-    /// Names in the order of the types. Some can be missing.
+    /// The names, in the same order as the types. There can be fewer names than types.
     pub names: Vec<String>,
 }
 
-/// Returns the name of one entity of a type. Kafka's tool drops the last letter, also of `client-metrics`.
+/// Returns the singular form of an entity type. Like Kafka's tool, it simply drops the last letter, even for
+/// `client-metrics`.
 pub(super) fn singular(kind: &str) -> &str {
     kind.get(..kind.len() - 1).unwrap_or(kind)
 }

@@ -1,4 +1,4 @@
-//! Quotas of users, clients and addresses.
+//! Quotas of users, clients and IP addresses.
 
 use ottla_codec::messages::{
     alter_client_quotas_request as altered, describe_client_quotas_request::ComponentData,
@@ -27,7 +27,7 @@ fn is_mechanism(key: &str) -> bool {
     credentials::mechanism(key).is_some()
 }
 
-/// Returns Kafka's name of an entity type in requests, and in the output.
+/// Returns the two names that Kafka uses for an entity type: the one in requests, and the one in the output.
 fn entity_type(kind: &str) -> (&'static str, &'static str) {
     match kind {
         "users" => ("user", "user-principal"),
@@ -66,7 +66,7 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>> 
         return Err(Exception::illegal_argument("More entity names specified than entity types"));
     }
     let components = entities.kinds.iter().enumerate().map(|(at, kind)| {
-        // 0: this name, 1: the default entity, 2: all entities of the type.
+        // Match types: 0 for this exact name, 1 for the default entity, 2 for all entities of the type.
         let (how, name) = match entities.names.get(at).map(String::as_str) {
             None => (2, None),
             Some("") => (1, None),
@@ -80,7 +80,7 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>> 
     let entries = client.quotas(Some(components.collect())).await.map_err(Exception::from_future)?;
     let size = entries.len();
     Ok(java::hash_order(entries, size, |entry| {
-        // `ClientQuotaEntity.hashCode`: that of a map from types to names.
+        // `ClientQuotaEntity.hashCode`, which is based on the hash of a map from entity types to names.
         let pairs = entry.entity.iter().map(|one| {
             java_string_hash(&one.entity_type) ^ one.entity_name.as_deref().map_or(0, java_string_hash)
         });

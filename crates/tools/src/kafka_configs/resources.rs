@@ -15,7 +15,7 @@ use crate::{
     hints, java,
 };
 
-/// Returns the kind of a resource, and the number of the source that `--describe` shows without `--all`.
+/// Returns the resource type, and the code of the config source that `--describe` shows without `--all`.
 fn kind_of(kind: &str, name: &str) -> (ConfigScope, Option<i8>) {
     match kind {
         "topics" => (ConfigScope::Topic, Some(1)),
@@ -138,7 +138,8 @@ pub(super) async fn alter(client: &Client, kind: &str, name: &str, changes: &Cha
     client.alter_configs(&resource, &changes.collect::<Vec<_>>()).await.map_err(Exception::from_future)
 }
 
-/// Suggests a key for an unknown one. Brokers accept any key of their own without an error.
+/// Suggests a correction for an unknown config name. This helps because the cluster accepts any name in a
+/// broker's config without an error.
 fn hint(scope: Scope, key: &str) {
     hints::key(key, table::nearest(scope, key));
 }

@@ -32,7 +32,7 @@ pub(super) fn added(given: &Given) -> Result<Vec<(String, String)>> {
     Ok(java::map_order(found, |(key, _)| key))
 }
 
-/// Splits `k1=v1,k2=[v2,v3]`. The last value of a key counts.
+/// Parses `k1=v1,k2=[v2,v3]`. If a key is repeated, its last value wins.
 fn pairs(text: &str) -> Result<Vec<(String, String)>> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut parts = split_outside(text, ',');
@@ -53,7 +53,7 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>> {
     Ok(found)
 }
 
-/// Splits a text at separators that are not in brackets.
+/// Splits a string at separators that are not inside brackets.
 fn split_outside(text: &str, separator: char) -> Vec<&str> {
     let is_outside = |rest: &str| rest.find(']').is_none_or(|end| rest[..end].contains('['));
     let mut parts = Vec::new();

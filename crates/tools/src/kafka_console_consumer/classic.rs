@@ -1,4 +1,4 @@
-//! The consumer's membership in its group, by the classic protocol.
+//! Group membership with the classic protocol (JoinGroup, SyncGroup and Heartbeat).
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::{
     exception::{Exception, Result},
 };
 
-/// The assignor that all of Kafka's clients have.
+/// The assignor that all Kafka clients support.
 const RANGE: &str = "range";
 /// Time without heartbeats after which the coordinator removes the member, in milliseconds.
 const SESSION_TIMEOUT: i32 = 45_000;
@@ -52,7 +52,7 @@ impl<'a> Member<'a> {
             match self.attempt(topics).await {
                 Ok(partitions) => return Ok(partitions),
                 Err(error) => match error.code {
-                    // The rebalance has started again, or another member takes long.
+                    // The rebalance has restarted, or another member is slow to join, so try again.
                     ErrorCode::REBALANCE_IN_PROGRESS
                     | ErrorCode::ILLEGAL_GENERATION
                     | ErrorCode::MEMBER_ID_REQUIRED
@@ -80,7 +80,7 @@ impl<'a> Member<'a> {
         };
         let mut id = None;
         let joined = self.client.call("joinGroup", To::Group(&self.group), request, |_, answer| {
-            // The coordinator gives the id together with the error MEMBER_ID_REQUIRED.
+            // The coordinator returns the member id together with the error MEMBER_ID_REQUIRED.
             id = Some(answer.member_id.to_string()).filter(|id| !id.is_empty());
             Exception::check(answer.error_code, None).map(|()| answer)
         });
@@ -164,8 +164,8 @@ impl<'a> Member<'a> {
         Ok(self.client.commit(&self.group, Some((&self.id, self.generation)), offsets).await?)
     }
 
-    /// Leaves the group, so that other members get the partitions at once. A failure has no effect: the
-    /// coordinator removes the member later.
+    /// Leaves the group, so that its partitions are reassigned immediately. Errors are ignored, because the
+    /// coordinator removes the member later anyway.
     pub(super) async fn leave(&self) {
         if self.id.is_empty() {
             return;
@@ -182,7 +182,7 @@ impl<'a> Member<'a> {
     }
 }
 
-/// Encodes a subscription or an assignment, with its version before it.
+/// Encodes a subscription or an assignment, prefixed with its version.
 fn encoded<T: Encodable>(message: &T) -> Result<Bytes> {
     let mut bytes = Vec::new();
     bytes.put_i16(VERSION);
@@ -207,8 +207,9 @@ struct Subscriber {
     topics: Vec<String>,
 }
 
-/// Assigns the partitions of each topic in ranges, as Kafka's `RangeAssignor`. Static members come first.
-/// Then the order is that of the ids. The first members get one partition more if the numbers are not even.
+/// Assigns the partitions of each topic in ranges, like Kafka's `RangeAssignor`. Members are sorted by id,
+/// with static members first. If the partitions do not divide evenly, the first members get one extra
+/// partition each.
 fn range(mut members: Vec<Subscriber>, counts: &BTreeMap<&str, usize>) -> Vec<(String, Vec<TopicPartition>)> {
     members.shared_sort_by(|a, b| {
         let key = |one: &Subscriber| (one.instance.is_none(), one.instance.clone(), one.id.clone());

@@ -1,4 +1,4 @@
-//! The consumer's work in its group, with either protocol: heartbeats, rebalances and commits.
+//! Drives the consumer's group membership with either protocol: heartbeats, rebalances and commits.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -63,7 +63,8 @@ impl<'a> Membership<'a> {
 }
 
 impl Run<'_> {
-    /// Subscribes to topics. A classic member joins now, and the other kind with its next heartbeat.
+    /// Subscribes to topics. A classic member joins the group now, and a modern member with its next
+    /// heartbeat.
     pub(super) async fn subscribe(&mut self, topics: Vec<String>) -> Result<()> {
         match &mut self.member {
             Some(Membership::Classic(member)) => {
@@ -78,7 +79,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Reads exactly these partitions. Those that the consumer has already go on at their positions.
+    /// Replaces the consumer's assignment by `partitions`. Those that it already reads continue at their
+    /// current positions.
     async fn read_only(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         let Some(member) = &self.member else { return Ok(()) };
         let committed = self.client.committed_in(member.group(), &partitions).await?;
@@ -94,14 +96,15 @@ impl Run<'_> {
         self.consumer.clear();
         let added = self.consumer.add(offsets).await;
         if added.is_err() {
-            // Partitions without leaders are not fetched. The next heartbeat finds that they are missing.
+            // Partitions without a leader are not fetched. Clear the assignment, so that the next heartbeat
+            // notices that they are missing and tries again.
             self.consumer.clear();
         }
         Ok(added?)
     }
 
-    /// Tells the coordinator that this consumer is alive, and follows a rebalance. After a retriable error,
-    /// the next heartbeat goes on.
+    /// Sends a heartbeat, and takes part in a rebalance if there is one. After a retriable error, the next
+    /// heartbeat tries again.
     pub(super) async fn heartbeat(&mut self) -> Result<()> {
         self.next_heartbeat = Instant::now() + HEARTBEAT;
         match &mut self.member {
@@ -127,7 +130,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Follows the coordinator's assignment. The next heartbeat confirms a change at once.
+    /// Applies the coordinator's assignment. After a change, the next heartbeat is sent immediately to
+    /// acknowledge it.
     async fn reconcile(&mut self, beat: Beat) -> Result<()> {
         match beat {
             Beat::Fenced => self.consumer.clear(),
@@ -136,7 +140,7 @@ impl Run<'_> {
                     self.next_heartbeat = Instant::now() + interval;
                     return Ok(());
                 }
-                // The next owner of a partition begins at the committed offset.
+                // Commit first, because the next owner of a partition starts at the committed offset.
                 self.commit().await;
                 self.read_only(partitions.into_iter().collect()).await?;
             }
@@ -145,7 +149,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Commits the offsets of all partitions. A failed commit is repeated by the next one.
+    /// Commits the positions of all partitions. A failure only prints a warning, because the next commit
+    /// covers the same offsets.
     pub(super) async fn commit(&self) {
         let offsets = self.consumer.positions();
         if self.commit.is_none() || offsets.is_empty() {
@@ -161,14 +166,14 @@ impl Run<'_> {
         }
     }
 
-    /// Commits and leaves the group. Gives up after [`CLOSE_TIMEOUT`]. Then the coordinator removes the
-    /// member later.
+    /// Commits and leaves the group. Gives up after [`CLOSE_TIMEOUT`], in which case the coordinator removes
+    /// the member later.
     pub(super) async fn close(&self) {
         let left = timeout(CLOSE_TIMEOUT, async {
             let Some(member) = &self.member else { return };
             if self.must_join {
-                // The coordinator answers in order, and the other members can delay its answer to this one
-                // for minutes.
+                // Leave on a new connection. The coordinator responds in order on each connection, and the
+                // other members can delay its response to the pending join for minutes.
                 self.client.disconnect(To::Group(member.group())).await;
             } else {
                 self.commit().await;

@@ -1,4 +1,4 @@
-//! The consumer's membership in its group, by the consumer protocol (KIP-848).
+//! Group membership with the consumer protocol (KIP-848).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use crate::{
     exception::{Exception, Result},
 };
 
-/// Epoch with which a static member leaves. Its partitions wait for it until the session timeout.
+/// Epoch with which a static member leaves. Its partitions stay reserved for it until the session times out.
 const LEAVE_STATIC: i32 = -2;
 
 /// A member of a group.
@@ -33,14 +33,14 @@ pub(super) struct Member<'a> {
     instance: Option<String>,
     assignor: Option<String>,
     epoch: i32,
-    /// The last assignment of the coordinator.
+    /// The latest assignment received from the coordinator.
     assignment: Vec<(TopicId, Vec<i32>)>,
     names: BTreeMap<TopicId, String>,
 }
 
 /// The outcome of a heartbeat.
 pub(super) enum Beat {
-    /// The member is to read exactly these partitions. The next heartbeat is due after `interval`.
+    /// The member must read exactly these partitions. The next heartbeat is due after `interval`.
     Assigned { partitions: BTreeSet<TopicPartition>, interval: Duration },
     /// The member has lost its partitions, and must not commit. The next heartbeat joins again.
     Fenced,
@@ -62,12 +62,14 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Joins the group, or tells the coordinator which partitions the member reads. `owned` has them as keys.
+    /// Joins the group, or tells the coordinator which partitions the member owns. These are the keys of
+    /// `owned`.
     ///
     /// # Errors
     /// The coordinator's error.
     pub(super) async fn heartbeat(&mut self, owned: &BTreeMap<TopicPartition, i64>) -> Result<Beat> {
-        // Every request has all fields. Then every response has the assignment, so a lost one does no harm.
+        // Every request includes all fields, so that every response includes the assignment and a lost
+        // response does no harm.
         let request = self
             .request(self.epoch)
             .with_rebalance_timeout_ms(REBALANCE_TIMEOUT)
@@ -122,7 +124,7 @@ impl<'a> Member<'a> {
         Ok(self.client.commit(&self.group, Some((&self.id, self.epoch)), offsets).await?)
     }
 
-    /// Leaves the group. A failure has no effect: the coordinator removes the member later.
+    /// Leaves the group. Errors are ignored, because the coordinator removes the member later anyway.
     pub(super) async fn leave(&self) {
         let epoch = if self.instance.is_some() { LEAVE_STATIC } else { LEAVE };
         let _ = self.send(&self.request(epoch)).await;

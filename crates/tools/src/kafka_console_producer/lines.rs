@@ -1,4 +1,4 @@
-//! Turns lines into records, by the rules of Kafka's `LineMessageReader`.
+//! Parses lines into records like Kafka's `LineMessageReader`.
 
 use crate::{
     client::Settings,
@@ -6,7 +6,7 @@ use crate::{
     hints,
 };
 
-/// Keys of the reader's settings.
+/// The reader's known properties, which are used to suggest corrections for misspelled ones.
 const KEYS: &[&str] = &[
     "parse.key",
     "key.separator",
@@ -27,7 +27,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// Returns the bytes of key, value and headers.
+    /// Returns the total size of the key, the value and the headers in bytes.
     pub(super) fn size(&self) -> usize {
         let length = |text: &Option<String>| text.as_ref().map_or(0, String::len);
         let headers: usize = self.headers.iter().map(|(key, value)| key.len() + length(value)).sum();
@@ -35,7 +35,7 @@ impl Record {
     }
 }
 
-/// Settings of the reader, and the number of lines so far.
+/// Parses lines according to the reader properties, and counts them for error messages.
 #[derive(Clone, Debug)]
 pub(super) struct LineReader {
     parse_key: bool,
@@ -107,7 +107,7 @@ impl LineReader {
         Ok(Record { key: key.and_then(or_null), value: or_null(value), headers })
     }
 
-    /// Splits `rest` at a separator, if this part is enabled.
+    /// Splits the headers or the key off `rest` at `separator`, if parsing of that field is enabled.
     fn part<'a>(
         &self,
         is_enabled: bool,

@@ -1,4 +1,4 @@
-//! Sends records in batches, and waits until the brokers have them.
+//! Sends records in batches, and waits for the brokers to acknowledge them.
 
 use futures::future::join_all;
 use ottla_client::{ProduceOptions, Producer, partition_of};
@@ -19,7 +19,7 @@ pub(super) struct Sender<'a> {
     topic: &'a str,
     codec: Codec,
     options: ProduceOptions,
-    /// True if the first error ends the tool.
+    /// True if the tool exits at the first error (`--sync`).
     is_sync: bool,
     clock: SystemClock,
     /// Producer of each partition. Empty until the first record.
@@ -29,10 +29,10 @@ pub(super) struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    /// Creates a sender. It asks for the topic when it gets the first record.
+    /// Creates a sender. The topic's metadata is not requested until the first record is sent.
     ///
     /// # Errors
-    /// A setting is wrong.
+    /// A setting is invalid.
     pub(super) fn new(
         client: &'a Client,
         topic: &'a str,
@@ -49,7 +49,8 @@ impl<'a> Sender<'a> {
         };
         let acks_all = match settings.get("acks").unwrap_or("all") {
             "all" | "-1" => true,
-            // Without an acknowledgement, the tool could not tell when all records have arrived.
+            // `acks=0` is treated as 1, because without an acknowledgement the tool could not tell when all
+            // records have arrived.
             "1" | "0" => false,
             other => return refuse("acks", other, "String must be one of: all, -1, 0, 1"),
         };
@@ -60,11 +61,12 @@ impl<'a> Sender<'a> {
         Ok(Self { client, topic, codec, options, is_sync, clock, partitions: Vec::new(), next: 0 })
     }
 
-    /// Writes records. Records without keys go to one partition, and the next ones to the next partition.
+    /// Sends records. Within one call, all records without a key go to the same partition, and each call
+    /// moves on to the next partition.
     ///
     /// # Errors
-    /// The topic is not available. With `--sync`, also the first error of a record. Otherwise, errors of
-    /// records are only printed.
+    /// With `--sync`, the first error, whether the topic is unavailable or a record fails. Without `--sync`,
+    /// errors are only printed.
     pub(super) async fn send(&mut self, records: Vec<Record>) -> Result<()> {
         if records.is_empty() {
             return Ok(());
@@ -88,7 +90,7 @@ impl<'a> Sender<'a> {
         sent.into_iter().collect()
     }
 
-    /// Looks up the topic, which the brokers may create.
+    /// Looks up the topic, which the brokers may create automatically.
     async fn start(&mut self) -> Result<()> {
         let is_new = hints::is_missing(self.client, self.topic).await?;
         let leaders = self.client.leaders_for_writing(self.topic).await?;
@@ -99,7 +101,7 @@ impl<'a> Sender<'a> {
             let at = TopicPartition::new(self.topic, index);
             self.partitions.push(Producer::new(self.client, at, leader, self.options));
         }
-        // Short runs of the tool should not all write to the first partition.
+        // Derive the first partition from the clock, so that short runs do not all write to partition 0.
         self.next = usize::try_from(self.clock.wall().0).unwrap_or(0);
         Ok(())
     }
@@ -124,7 +126,8 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Writes records to a partition. If the broker refuses the batch as too large, it is halved.
+    /// Sends records to one partition. If the broker rejects a batch as too large, it is split in half and
+    /// retried.
     async fn send_to(&self, producer: &mut Producer<'_>, records: Vec<Record>) -> Result<()> {
         let mut left = vec![records];
         while let Some(mut records) = left.pop() {

@@ -1,4 +1,4 @@
-//! Finds the acquired records in a response, and collects their outcomes.
+//! Finds the acquired records in a ShareFetch response, and collects their acknowledgements.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use ottla_types::{SharedSort as _, TopicPartition};
 
 use crate::{console_consumers::Consumed, exception::Exception};
 
-/// The outcome of an offset, with its number in ShareAcknowledge.
+/// The acknowledge type of an offset. The discriminant is its code in ShareAcknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The offset has no record: compaction has removed it, or it is a transaction marker.
@@ -38,10 +38,12 @@ impl Outcomes {
         partitions.collect()
     }
 
-    /// Asks `each` for the outcome of every acquired record. A batch can also have records of other members.
+    /// Calls `each` to get the outcome of every acquired record. Records that this member has not acquired
+    /// are skipped, because a batch can also contain records of other members.
     ///
     /// # Errors
-    /// An error of `each`, or a damaged batch. The earlier outcomes stay, and later offsets get none.
+    /// An error from `each`, or a corrupt batch. The outcomes collected so far are kept, and later offsets
+    /// get none.
     pub(super) fn decide(
         &mut self,
         partitions: &[(TopicPartition, PartitionData)],
@@ -72,7 +74,8 @@ impl Outcomes {
         Ok(())
     }
 
-    /// Takes all offsets before `end` out of `open`, as gaps. The lowest range is the last one of `open`.
+    /// Removes all offsets before `end` from `open`, and records them as gaps. `open` is sorted in descending
+    /// order, so its last range is the lowest one.
     fn add_gaps(&mut self, partition: i32, open: &mut Vec<AcquiredRecords>, end: i64) {
         while let Some(range) = open.last_mut() {
             let last = range.last_offset.min(end.saturating_sub(1));
@@ -87,7 +90,7 @@ impl Outcomes {
         }
     }
 
-    /// Adds an outcome for offsets after all earlier ones.
+    /// Adds an outcome for the offsets `first..=last`, which must come after all offsets added so far.
     fn add(&mut self, partition: i32, first: i64, last: i64, outcome: Outcome) {
         let batches = self.0.entry(partition).or_default();
         match batches.last_mut() {
@@ -108,7 +111,8 @@ mod tests {
 
     use super::*;
 
-    /// Has records at 0 to 3, a marker at 4, and records at 7 and 8. The member has 1, 2, and 4 to 9.
+    /// Builds a response with records at offsets 0 to 3, a marker at 4, and records at 7 and 8. The member
+    /// has acquired 1, 2, and 4 to 9.
     fn response() -> [(TopicPartition, PartitionData); 1] {
         let mut bytes = Vec::new();
         for (first, count, is_control) in [(0, 4, false), (4, 1, true), (7, 2, false)] {

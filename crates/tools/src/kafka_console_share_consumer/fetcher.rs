@@ -24,17 +24,18 @@ use crate::{
     hints,
 };
 
-/// A session that has returned from its leader.
+/// A session whose request has completed, with the result.
 type Returned<'a> = (Session<'a>, Result<Fetched>);
 
-/// The sessions with all leaders. Each session has one request at a time.
+/// Manages one share session per leader. Each session has at most one request in flight.
 pub(super) struct Fetcher<'a> {
     member: &'a Member<'a>,
     assignment: watch::Receiver<Assignment>,
     leaders: BTreeMap<NodeId, Partitions>,
-    /// Time at which the leaders are looked up. `None` while all are known.
+    /// When to look up the leaders next. `None` while all leaders are known.
     lookup: Option<Instant>,
-    /// True until a lookup finds the topic, if it was missing at first. `None` before the first lookup.
+    /// True if the topic did not exist at first and no lookup has found it yet. `None` before the first
+    /// lookup.
     is_new: Option<bool>,
     idle: BTreeMap<NodeId, Session<'a>>,
     in_flight: FuturesUnordered<LocalBoxFuture<'a, Returned<'a>>>,
@@ -57,7 +58,8 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Returns the next response. Follows changes of the assignment and of leaders. This can be cancelled.
+    /// Returns the next response, while following changes of the assignment and of leaders. The future can be
+    /// canceled.
     ///
     /// # Errors
     /// An error that is not retriable.
@@ -66,7 +68,8 @@ impl<'a> Fetcher<'a> {
             self.send(amount);
             let lookup = self.lookup;
             tokio::select! {
-                // Sessions come first, so that their acknowledgements leave before a lookup waits.
+                // Poll the sessions first, so that their acknowledgements are sent before a lookup blocks
+                // this task.
                 biased;
                 Some((session, fetched)) = self.in_flight.next() => {
                     if session.has_failed {
@@ -84,7 +87,7 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Keeps the outcomes for the last response of a leader. Its next request sends them.
+    /// Stores the outcomes for a leader's last response, to be sent with the next request to that leader.
     pub(super) fn acknowledge(&mut self, leader: NodeId, outcomes: Outcomes) {
         if let Some(session) = self.idle.get_mut(&leader) {
             session.outcomes = outcomes;
@@ -116,7 +119,8 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Asks for the leaders of the assigned partitions. Plans another lookup if some are still unknown.
+    /// Looks up the leaders of the assigned partitions, and schedules another lookup if some are still
+    /// unknown.
     async fn find_leaders(&mut self) -> Result<()> {
         let Member { client, topic: name, .. } = *self.member;
         if self.is_new.is_none() {

@@ -42,8 +42,8 @@ impl<'a> Member<'a> {
         };
         let mut epoch = JOIN;
         loop {
-            // Every request has the subscription. Then every response has the assignment, so a lost one does
-            // no harm.
+            // Every request includes the subscription, so that every response includes the assignment and a
+            // lost response does no harm.
             let request = self.request(epoch).with_subscribed_topic_names(Some(vec![topic_name(self.topic)]));
             let pause = match self.send(&request).await {
                 Ok(answer) => {
@@ -68,7 +68,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Leaves the group. A failure has no effect: the coordinator removes the member later.
+    /// Leaves the group. Errors are ignored, because the coordinator removes the member later anyway.
     pub(super) async fn leave(&self) {
         let _ = timeout(CLOSE_TIMEOUT, self.send(&self.request(LEAVE))).await;
     }

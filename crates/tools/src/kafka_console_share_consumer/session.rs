@@ -25,7 +25,7 @@ use crate::{
 const OPEN: i32 = 0;
 /// Epoch of a request that closes a session. The leader then releases the member's records.
 const CLOSE: i32 = -1;
-/// Longest wait for a response. After it, the connection and its session are closed.
+/// Timeout for a response. When it expires, the connection is closed, and its session with it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Partitions of the topic that have the same leader.
@@ -58,7 +58,7 @@ pub(super) struct Session<'a> {
     partitions: Partitions,
     /// Outcomes that the next request sends.
     pub(super) outcomes: Outcomes,
-    /// True if the last fetch had an error, perhaps because a partition has another leader.
+    /// True if the last fetch failed, possibly because the leader of a partition has changed.
     pub(super) has_failed: bool,
 }
 
@@ -72,14 +72,14 @@ impl<'a> Session<'a> {
         self.epoch != OPEN
     }
 
-    /// Sends the outcomes of the last records, and acquires records of the `wanted` partitions. Without
-    /// partitions, the session ends.
+    /// Sends the outcomes of the previous records, and acquires records from the `wanted` partitions. If
+    /// `wanted` is empty, the session is closed.
     ///
     /// # Errors
     /// An error that is not retriable.
     pub(super) async fn next(&mut self, wanted: Partitions, amount: Amount) -> Result<Fetched> {
         if wanted != self.partitions {
-            // The member holds no other records, so a new session loses nothing.
+            // The member holds no other records, so nothing is lost by starting a new session.
             self.close().await;
             self.partitions = wanted;
         } else if !self.outcomes.is_empty() {
@@ -111,7 +111,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Notes a retriable error, and replaces it by an empty result.
+    /// Replaces a retriable error by an empty result, and sets `has_failed`.
     fn unless_retriable<T: Default>(&mut self, result: Result<T>) -> Result<T> {
         match result {
             // Java's consumer tries again after an unknown error, too.
@@ -146,7 +146,7 @@ impl<'a> Session<'a> {
         Ok(answer.responses.into_iter().flat_map(|topic| topic.partitions).collect())
     }
 
-    /// Sends the outcomes once. After a failure, the group gets their records again.
+    /// Sends the outcomes without retrying. If that fails, the records are delivered to the group again.
     async fn acknowledge(&mut self, epoch: i32) {
         let partitions = std::mem::take(&mut self.outcomes).into_partitions();
         let mut request = ShareAcknowledgeRequest::default()

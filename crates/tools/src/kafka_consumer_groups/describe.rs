@@ -40,7 +40,7 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     }
 }
 
-/// Tells about groups without active members. Returns true if the group has something to show.
+/// Prints a notice if the group is dead, empty or rebalancing. Returns true if the group has rows to show.
 fn has_rows(group: &Group, rows: usize, console: &mut Console) -> Result<bool> {
     let id = &group.id;
     match group.state.as_str() {
@@ -66,7 +66,8 @@ struct Row<'a> {
     member: Option<&'a Member>,
 }
 
-/// Returns the rows of members first, those with the most partitions first.
+/// Returns the rows of the offsets table. Assigned partitions come first, starting with the member that has
+/// the most partitions, and unassigned partitions come last.
 async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a>>> {
     let wrapped = |error: Exception| error.in_execution().in_runtime();
     let committed = client.committed(&group.id).await.map_err(|error| wrapped(error.into()))?;
@@ -167,7 +168,7 @@ fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(
             table.column("UPGRADED", Width::Open, |member| or_dash(member.upgraded));
         }
     } else {
-        // Kafka's lines end with a blank.
+        // Kafka's lines end with a space.
         table.column("", Width::Open, |_| String::new());
     }
     table.print_apart(console);

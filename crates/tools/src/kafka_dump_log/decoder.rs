@@ -31,7 +31,7 @@ pub(super) enum Decoder {
     Metadata,
 }
 
-/// The meaning of the bytes of a key or value.
+/// How to interpret the bytes of a key or value in a user's topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Plain {
     Text,
@@ -61,7 +61,7 @@ impl Plain {
     }
 }
 
-/// A record as far as decoders need it.
+/// The fields of a record that decoders need.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contents<'a> {
     pub(super) offset: i64,
@@ -69,15 +69,15 @@ pub(super) struct Contents<'a> {
     pub(super) value: Option<&'a [u8]>,
 }
 
-/// The texts of a key and a value, as far as the record has them.
+/// The formatted key and value of a record, each `None` if absent.
 pub(super) type Printed = (Option<String>, Option<String>);
 
 impl Decoder {
-    /// Returns the key and the value of a record as text. A malformed record of an internal topic becomes a
-    /// message in their place.
+    /// Formats the key and the value of a record. For a malformed record of an internal topic, an error
+    /// message is returned in their place.
     ///
     /// # Errors
-    /// Returns an error if Kafka's tool would end here, too.
+    /// Returns an error in the cases in which Kafka's tool also aborts.
     pub(super) fn print(self, record: Contents<'_>) -> Result<Printed> {
         let Contents { offset, key, value } = record;
         let names = match self {

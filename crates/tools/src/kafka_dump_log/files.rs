@@ -1,4 +1,4 @@
-//! Prints files one after the other, and then everything that is wrong with them.
+//! Prints each file in turn, followed by all problems found in them.
 
 use std::{env, io::Write, path::Path};
 
@@ -22,7 +22,8 @@ const EPOCH_DIGITS: usize = 10;
 /// Prints all files.
 ///
 /// # Errors
-/// Returns the first error that Kafka's tool would end with, too. Problems that were found before are lost.
+/// Returns the first error at which Kafka's tool would also abort. Problems found before that are not
+/// printed.
 pub(super) fn dump(
     files: &[&str],
     settings: &Settings,
@@ -62,7 +63,7 @@ pub(super) fn dump(
     Ok(())
 }
 
-/// Returns a path as Java writes it: without repeated slashes and without a slash at the end.
+/// Normalizes a path as Java does, by removing repeated and trailing slashes.
 fn normal(path: &str) -> String {
     let mut out = String::with_capacity(path.len());
     for char in path.chars() {
@@ -90,7 +91,7 @@ fn base_offset(name: &str) -> Result<i64> {
     let digits = name.split('.').next().unwrap_or(name);
     digits
         .parse()
-        .map_err(|_| anyhow!("{name}: the name of a segment or index begins with its first offset."))
+        .map_err(|_| anyhow!("{name}: the name of a segment or index must begin with its base offset."))
 }
 
 /// Returns the line before the records of a metadata snapshot.
@@ -101,7 +102,7 @@ fn snapshot_title(name: &str) -> Result<String> {
     let number = |from: usize, len: usize| name.get(from..from + len)?.parse::<i64>().ok();
     let (offset, epoch) = number(0, OFFSET_DIGITS)
         .zip(number(OFFSET_DIGITS + 1, EPOCH_DIGITS))
-        .ok_or_else(|| anyhow!("{name}: the name of a metadata snapshot has its end offset and epoch."))?;
+        .ok_or_else(|| anyhow!("{name}: a metadata snapshot's name must have its end offset and epoch."))?;
     Ok(format!("Snapshot end offset: {offset}, epoch: {epoch}"))
 }
 

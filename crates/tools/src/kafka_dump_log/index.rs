@@ -14,7 +14,7 @@ use super::{
 };
 use crate::exception::Exception;
 
-/// The names of an index and of the files beside it.
+/// The path of an index file, from which the paths of the segment's other files are derived.
 pub(super) struct Names<'a> {
     /// The path as the user wrote it.
     pub(super) path: &'a str,
@@ -68,8 +68,8 @@ fn time_entry(base: i64, entry: &[u8; 12]) -> (i64, i64) {
     (base.wrapping_add(number(&entry[8..])), number(&entry[..8]))
 }
 
-/// Returns the entries before the reserved space, which is zero. Only the first entry may have the base
-/// offset.
+/// Returns the entries before the preallocated space. That space is zeroed, so its entries decode to the base
+/// offset, which only the first real entry can have.
 fn used(entries: impl Iterator<Item = (i64, i64)>, base: i64) -> impl Iterator<Item = (i64, i64)> {
     entries
         .enumerate()

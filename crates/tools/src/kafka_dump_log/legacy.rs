@@ -1,13 +1,14 @@
 //! Messages of the formats before Kafka 0.11 (magic 0 and 1), which old log directories may still have.
 //!
-//! A message has one record. If it is compressed, its value has the messages of the record's place.
+//! An uncompressed message holds one record. A compressed message is a wrapper whose value contains further
+//! messages.
 
 use anyhow::{Result, ensure};
 use bytes::{Buf, Bytes};
 use flate2::Crc;
 use ottla_records::{Codec, DEFAULT_RECORD_LIMIT, TimestampType, compression::decompress, legacy::MIN_SIZE};
 
-/// Bit of the attributes for timestamps that the broker has set.
+/// Attribute bit that marks a timestamp set by the broker (`LogAppendTime`).
 const LOG_APPEND_TIME: u8 = 0x08;
 /// Bytes before the part that the checksum covers: offset, size and checksum.
 const CRC_FROM: usize = 16;
@@ -27,7 +28,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// Parses a message that fills `bytes`, with its offset and size.
+    /// Parses `bytes` as exactly one message, including its offset and size fields.
     pub(super) fn parse(bytes: Bytes) -> Result<Self> {
         let mut rest = bytes.clone();
         let offset = rest.try_get_i64()?;
@@ -46,7 +47,7 @@ impl Message {
         self.bytes.len()
     }
 
-    /// True if the checksum is right.
+    /// True if the checksum matches.
     pub(super) fn is_valid(&self) -> bool {
         let mut crc = Crc::new();
         crc.update(self.bytes.get(CRC_FROM..).unwrap_or_default());
@@ -58,7 +59,7 @@ impl Message {
         Codec::from_code(self.attributes & 0x07)
     }
 
-    /// Returns the source of the timestamps. Magic 0 has none.
+    /// Returns the timestamp type. Magic 0 has none.
     pub(super) fn timestamp_type(&self) -> Option<TimestampType> {
         match (self.magic, self.attributes & LOG_APPEND_TIME) {
             (0, _) => None,
@@ -77,7 +78,7 @@ impl Message {
         let mut rest = Bytes::from(decompress(codec, &value, DEFAULT_RECORD_LIMIT)?);
         let mut records = Vec::new();
         while !rest.is_empty() {
-            ensure!(rest.len() >= 12, "a compressed message ends in the middle");
+            ensure!(rest.len() >= 12, "a compressed message is truncated");
             let size = i32::from_be_bytes([rest[8], rest[9], rest[10], rest[11]]);
             let whole = usize::try_from(size).unwrap_or(0) + 12;
             ensure!(size >= MIN_SIZE && whole <= rest.len(), "a compressed message has the size {size}");
@@ -87,8 +88,9 @@ impl Message {
         Ok(records)
     }
 
-    /// Sets the offsets in the log. In magic 1, compressed messages have offsets from 0 on, and the outer
-    /// message has the last offset.
+    /// Gives the inner messages their absolute offsets, and the wrapper's timestamp if it is `LogAppendTime`.
+    /// In magic 1, inner offsets are relative and start at 0, and the wrapper has the absolute offset of the
+    /// last inner message.
     fn place(&self, records: &mut [Self]) {
         let last = records.last().map_or(0, |record| record.offset);
         for record in records {

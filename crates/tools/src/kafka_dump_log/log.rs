@@ -21,7 +21,7 @@ use super::{
 /// The start of a record's line.
 const INDENT: &str = "|";
 
-/// Prints a file. `name` is its name for error messages, and `absolute` the one for the problems at the end.
+/// Prints a file. `path` names it in error messages, and `absolute` in the list of problems at the end.
 pub(super) fn dump(
     path: &str,
     absolute: &str,
@@ -184,7 +184,7 @@ impl Records<'_> {
         Ok(())
     }
 
-    /// Notes a gap before this offset.
+    /// Records a gap if `offset` does not directly follow the previous offset.
     fn follow(&mut self, offset: i64) {
         if offset != self.last_offset.wrapping_add(1) {
             self.problems.gaps.of(self.file).insert(self.last_offset, offset);
@@ -258,7 +258,7 @@ fn size(field: Option<&[u8]>) -> i64 {
 }
 
 /// Returns the sequence number of the record at `offset`, or -1 if the producer has no id. Sequence numbers
-/// continue with 0 after `i32::MAX`.
+/// wrap around to 0 after `i32::MAX`.
 fn sequence(header: &BatchHeader, offset: i64) -> i64 {
     if header.base_sequence < 0 {
         return -1;

@@ -1,4 +1,4 @@
-//! Collects what is wrong with the files. The tool prints it at the end, after all contents.
+//! Collects the problems found in the files, which the tool prints at the end, after all contents.
 
 use std::{
     cmp::Reverse,
@@ -6,27 +6,29 @@ use std::{
     io::{self, Write},
 };
 
-/// Values by the file that they were found in, in the order of the files.
+/// Values grouped by the file in which they were found, in the order in which the files were read.
 #[derive(Debug, Default)]
 pub(super) struct ByFile<T>(Vec<(String, T)>);
 
 /// All problems that were found so far.
 #[derive(Debug, Default)]
 pub(super) struct Problems {
-    /// Offsets in an offset index, with the different offsets in the log.
+    /// Offsets in an offset index that do not match the log, each with the offset found in the log.
     pub offsets: ByFile<BTreeMap<Reverse<i64>, i64>>,
-    /// Timestamps in a time index, with the different timestamps in the log.
+    /// Timestamps in a time index that do not match the log, each with the timestamp found in the log.
     pub timestamps: ByFile<Vec<(i64, i64)>>,
     /// Timestamps in a time index that are not larger than the previous ones.
     pub out_of_order: ByFile<Vec<(i64, i64)>>,
-    /// Offsets in a time index that end no batch, with the end of the batch that has them, or -1.
+    /// Offsets in a time index that are not the last offset of a batch, each with the last offset of the
+    /// batch that contains it, or -1.
     pub not_found: ByFile<Vec<(i64, i64)>>,
-    /// Offsets in a log that are not followed by the next offset.
+    /// Gaps in a log, each as the offset before the gap and the offset after it.
     pub gaps: ByFile<BTreeMap<i64, i64>>,
 }
 
 impl<T: Default> ByFile<T> {
-    /// Returns the value of a file, which is usually the last one.
+    /// Returns the entry for a file, and creates it if necessary. The search starts at the end, because the
+    /// file is usually the last one.
     pub(super) fn of(&mut self, file: &str) -> &mut T {
         let index = self.0.iter().rposition(|(name, _)| name == file).unwrap_or_else(|| {
             self.0.push((file.to_owned(), T::default()));

@@ -1,4 +1,4 @@
-//! Prints the files of a log with the state of its producers: snapshots and aborted transactions.
+//! Prints the files that hold a log's producer state: producer snapshots and indexes of aborted transactions.
 
 use std::{fs, io::Write};
 
@@ -19,7 +19,7 @@ const ENTRIES_AT: usize = 6;
 /// Size of an aborted transaction in bytes.
 const ABORTED: usize = 34;
 
-/// Prints a producer snapshot (`.snapshot`). A damaged one becomes a message in `err`.
+/// Prints a producer snapshot (`.snapshot`). If it is corrupt, an error message is written to `err` instead.
 pub(super) fn dump_snapshot(path: &str, out: &mut dyn Write, err: &mut dyn Write) -> Result<()> {
     let bytes = Bytes::from(fs::read(path).with_context(|| path.to_owned())?);
     let snapshot = match read_snapshot(&bytes) {
@@ -71,13 +71,13 @@ fn read_snapshot(bytes: &Bytes) -> Result<ProducerSnapshot> {
     Ok(snapshot)
 }
 
-/// Returns the sequence number `delta` before `last`. Sequence numbers continue with 0 after `i32::MAX`.
+/// Returns the sequence number `delta` before `last`. Sequence numbers wrap around to 0 after `i32::MAX`.
 fn first_sequence(last: i32, delta: i32) -> i32 {
     let first = last.wrapping_sub(delta);
     if last < delta { first.wrapping_add(i32::MAX).wrapping_add(1) } else { first }
 }
 
-/// Prints an index of aborted transactions (`.txnindex`). A file that does not exist is empty.
+/// Prints an index of aborted transactions (`.txnindex`). A missing file is treated as empty.
 pub(super) fn dump_aborted(path: &str, out: &mut dyn Write) -> Result<()> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,

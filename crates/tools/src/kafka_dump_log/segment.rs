@@ -1,4 +1,4 @@
-//! Reads the batches of a log segment or of a metadata snapshot, also from damaged files.
+//! Reads the batches of a log segment or of a metadata snapshot, even if the file is corrupt.
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path};
 
@@ -9,7 +9,7 @@ use ottla_records::{Batch, legacy::MIN_SIZE};
 use super::legacy::Message;
 use crate::exception::Exception;
 
-/// Bytes of an entry up to its format, which is at the same place in all formats.
+/// Length of an entry up to and including its magic byte, which is at the same position in all formats.
 const HEAD: u64 = 17;
 /// Bytes of an entry that its size field does not count.
 const LOG_OVERHEAD: u64 = 12;
@@ -75,7 +75,7 @@ impl Segment {
 
     /// Returns the entry at `position`, or `None` if it is not complete before `end`.
     ///
-    /// Memory is reserved only for bytes that the file has.
+    /// The entry's size field is checked against the file size before memory is allocated.
     pub(super) fn entry(&self, position: u64, end: u64) -> Result<Option<Entry>> {
         let end = end.min(self.size);
         if position.saturating_add(HEAD) >= end {

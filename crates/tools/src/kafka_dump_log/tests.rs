@@ -1,4 +1,5 @@
-//! Tests with damaged files. Their usual contents are compared with Kafka's tool in `compat-tests`.
+//! Tests with corrupt files. The output for valid files is compared with that of Kafka's tool in
+//! `compat-tests`.
 
 use std::fs;
 

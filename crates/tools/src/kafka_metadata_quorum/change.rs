@@ -107,7 +107,7 @@ fn listeners(properties: &Settings) -> Result<Vec<Listener>> {
     java::split(names, ',').into_iter().map(find).collect()
 }
 
-/// Parses `NAME://host:port`. A listener without a host is reached as localhost.
+/// Parses `NAME://host:port`. An empty host means `localhost`.
 fn parse_listener(listener: &str) -> Result<Listener> {
     let invalid = || Exception::illegal_argument(format!("Unable to parse {listener} to a broker endpoint"));
     let (name, address) = listener.split_once("://").ok_or_else(invalid)?;
@@ -144,7 +144,7 @@ pub(super) async fn remove(
         });
         answer.await.map_err(Exception::in_execution)?;
     }
-    // Kafka prints two blanks.
+    // Kafka prints two spaces after the verb.
     let done = if dry_run { "DRY RUN of removing " } else { "Removed " };
     console.line(format_args!("{done} KRaft controller {id} with directory id {directory}"));
     Ok(())

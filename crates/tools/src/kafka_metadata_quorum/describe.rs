@@ -113,7 +113,7 @@ pub(super) async fn replication(client: &Client, human_readable: bool, console: 
     Ok(())
 }
 
-/// Returns how long ago a time in milliseconds was. -1 is an unknown time.
+/// Formats a timestamp in milliseconds as the time elapsed since then. -1 means that the time is unknown.
 fn ago(time: i64, name: &str) -> Result<String> {
     if time == -1 {
         return Ok("-1".to_owned());

@@ -1,4 +1,4 @@
-//! `--generate`: proposes replicas by the rules for a new topic.
+//! `--generate`: proposes a replica assignment, using the same placement rules as for a new topic.
 
 use ottla_client::by_topic;
 use ottla_controller_core::{PlacementSpec, UsableBroker, place};
@@ -22,7 +22,7 @@ use crate::{
 /// Prints the current replicas of the topics, and a proposal.
 ///
 /// # Errors
-/// The lists are malformed, a topic does not exist, or the brokers are too few.
+/// A list is malformed, a topic does not exist, or there are too few brokers.
 pub(super) async fn generate(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let topics = partition_file::topics(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
     let ids = java::split(given.value("broker-list")?.unwrap_or_default(), ',');
@@ -46,7 +46,7 @@ pub(super) async fn generate(client: &Client, given: &Given, console: &mut Conso
     Ok(())
 }
 
-/// Returns the running brokers with these ids. Racks count only if all of these brokers have one.
+/// Returns the live brokers with these ids. With `by_rack`, it is an error if only some of them have a rack.
 fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBroker>> {
     let usable = |node: &Node| {
         let rack = if by_rack { node.rack.as_deref().map(Into::into) } else { None };
@@ -63,7 +63,7 @@ fn usable(nodes: &[Node], ids: &[NodeId], by_rack: bool) -> Result<Vec<UsableBro
     Ok(brokers)
 }
 
-/// Places each topic anew. All its partitions get as many replicas as the first one has.
+/// Computes a new placement for each topic. All its partitions get the replication factor of partition 0.
 fn propose(now: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment> {
     let refused = |text: &str| Exception::from_code(ErrorCode::INVALID_REPLICATION_FACTOR, Some(text));
     let mut proposed = Assignment::new();

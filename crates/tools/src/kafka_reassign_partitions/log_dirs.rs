@@ -1,4 +1,4 @@
-//! Moves of replicas between the log dirs of a broker (KIP-113).
+//! Moves replicas between the log directories of a broker (KIP-113).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,23 +20,24 @@ use crate::{
     exception::{Exception, Result},
 };
 
-/// Wait before a broker is asked again to move a replica that it does not have yet.
+/// Backoff before retrying the move of a replica that the broker has not created yet.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The log dirs of replicas.
+/// The current and future log directories of replicas.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    /// Log dirs of the replicas that serve requests. Replicas in offline log dirs are missing.
+    /// Log directories of the current replicas, which serve requests. Replicas in offline directories are
+    /// omitted.
     pub current: Dirs,
-    /// Log dirs of unfinished copies.
+    /// Log directories of the future replicas, which are still being copied.
     pub future: Dirs,
 }
 
 impl Places {
-    /// Asks brokers for the log dirs of their replicas.
+    /// Queries the brokers for the log directories of these replicas.
     ///
     /// # Errors
-    /// A broker does not answer, or its error.
+    /// A broker does not respond, or returns an error.
     pub(super) async fn of<'a>(
         client: &Client,
         replicas: impl IntoIterator<Item = &'a Replica>,
@@ -70,12 +71,12 @@ impl Places {
         Ok(())
     }
 
-    /// True if the replica is in an online log dir, and no copy of it runs.
+    /// True if the replica is in an online log directory and is not being moved.
     pub(super) fn is_settled(&self, replica: &Replica) -> bool {
         self.current.contains_key(replica) && !self.future.contains_key(replica)
     }
 
-    /// Returns a sentence about the move of a replica to the log dir `target`.
+    /// Describes the progress of a replica's move to the log directory `target`.
     pub(super) fn progress(&self, replica: &Replica, target: &str) -> String {
         let Replica { broker, at } = replica;
         match (self.current.get(replica), self.future.get(replica)) {
@@ -103,10 +104,10 @@ impl Places {
     }
 }
 
-/// Returns the log dirs of those replicas whose brokers run.
+/// Returns the log directories of the replicas on live brokers.
 ///
 /// # Errors
-/// The cluster's error.
+/// The cluster returns an error.
 pub(super) async fn current(client: &Client, assignment: &Assignment) -> Result<Dirs> {
     let running = requests::brokers(client).await?;
     let all =
@@ -115,10 +116,10 @@ pub(super) async fn current(client: &Client, assignment: &Assignment) -> Result<
     Ok(Places::of(client, &replicas).await?.current)
 }
 
-/// Starts moves to log dirs. Waits for at most `timeout` until brokers have created their new replicas.
+/// Starts moves between log directories. Waits up to `timeout` for the brokers to create their new replicas.
 ///
 /// # Errors
-/// The time is over, or a broker refuses a move.
+/// The timeout expires, or a broker rejects a move.
 pub(super) async fn start(
     client: &Client,
     mut pending: Dirs,
@@ -164,7 +165,7 @@ async fn start_on(client: &Client, broker: NodeId, wanted: &Dirs) -> Result<BTre
         let replica = Replica { broker, at };
         match outcome {
             Ok(()) => drop(started.insert(replica)),
-            // The broker remembers the log dir for a replica that it does not have yet.
+            // The broker does not have the replica yet, but remembers the log directory for it.
             Err(error) if error.code() == ErrorCode::REPLICA_NOT_AVAILABLE => {}
             Err(error) => return Err(refused(&replica, error)),
         }

@@ -18,19 +18,19 @@ use crate::{
     options::Given,
 };
 
-/// The option that keeps the number of replicas.
+/// The option that forbids changing the replication factor.
 pub(super) const SAME_FACTOR: &str = "disallow-replication-factor-change";
 
-/// Returns the longest wait for moves between log dirs to begin.
+/// Returns how long to wait for moves between log directories to start.
 fn timeout(given: &Given) -> Result<Duration> {
     let millis: i64 = given.number("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
 
-/// Starts the moves of the plan, after it has set their throttles.
+/// Sets the throttles, and then starts the moves of the plan.
 ///
 /// # Errors
-/// The plan does not fit the cluster, other reassignments run, or the cluster's error.
+/// The plan does not match the cluster, other reassignments are in progress, or the cluster returns an error.
 pub(super) async fn execute(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let limit = |name| given.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
     let rate = limit("throttle")?;
@@ -57,7 +57,8 @@ pub(super) async fn execute(client: &Client, given: &Given, console: &mut Consol
              throttle is removed.",
         );
     }
-    // The operator needs these lines even if the tool is killed after its first change.
+    // Flush now, because the operator needs the rollback plan even if the tool is killed after its first
+    // change.
     console.flush();
     if let Some(rate) = rate {
         throttles::limit_brokers(client, &running, &wanted, &now, rate).await?;
@@ -77,7 +78,8 @@ pub(super) async fn execute(client: &Client, given: &Given, console: &mut Consol
     log_dirs::start(client, plan.dirs, timeout, console).await
 }
 
-/// Returns the replicas that `wanted` replaces. All its brokers must run, and all its partitions must exist.
+/// Returns the current replicas of the partitions in `wanted`. Fails unless all brokers in `wanted` are live
+/// and all its partitions exist.
 async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment> {
     let brokers = requests::brokers(client).await?;
     if let Some(id) = wanted.values().flatten().filter(|id| !brokers.contains(id)).min() {
@@ -96,7 +98,7 @@ async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment> {
 /// Prints the progress of the plan. Removes the throttles once the whole cluster has no reassignment.
 ///
 /// # Errors
-/// The plan is malformed, or the cluster's error.
+/// The plan is malformed, or the cluster returns an error.
 pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let plan = Plan::read(given)?;
     let wanted = plan.assignment();
@@ -134,7 +136,7 @@ pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console
 /// Cancels the running moves of the plan, and removes the throttles.
 ///
 /// # Errors
-/// The plan is malformed, or the cluster's error.
+/// The plan is malformed, or the cluster returns an error.
 pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let timeout = timeout(given)?;
     let plan = Plan::read(given)?;
@@ -158,11 +160,11 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
         console.line(format_args!("Successfully cancelled partition reassignment{s} for: {all}"));
     }
     console.flush();
-    // A move to the current log dir ends the copy.
+    // Moving a replica to its current log directory cancels the move that is in progress.
     let Places { current, future } = Places::of(client, plan.dirs.keys()).await?;
     let back: Dirs = current.into_iter().filter(|(replica, _)| future.contains_key(replica)).collect_tree();
     if back.is_empty() {
-        // Kafka's tool does not end this line.
+        // Kafka's tool prints no newline here.
         console.bytes(b"None of the specified partition moves are active.");
     }
     log_dirs::start(client, back, timeout, console).await?;
@@ -175,7 +177,7 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
 /// Prints all running reassignments.
 ///
 /// # Errors
-/// The cluster's error.
+/// The cluster returns an error.
 pub(super) async fn list(client: &Client, console: &mut Console) -> Result<()> {
     let running = requests::running(client).await?;
     console.line(match running.is_empty() {

@@ -1,4 +1,4 @@
-//! The file with the wanted places of replicas.
+//! The reassignment plan: the JSON file with the target brokers and log directories of replicas.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,12 +17,12 @@ use crate::{
     partition_file::{self, Target},
 };
 
-/// Word for a log dir that the broker may choose.
+/// The value in `log_dirs` that lets the broker choose the log directory.
 const ANY_DIR: &str = "any";
 
-/// Brokers of the replicas of partitions, the preferred leader first.
+/// The replicas of each partition as broker ids, with the preferred leader first.
 pub(super) type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
-/// Paths of the log dirs of replicas.
+/// The path of each replica's log directory.
 pub(super) type Dirs = BTreeMap<Replica, String>;
 
 /// A partition on a broker.
@@ -45,7 +45,7 @@ impl fmt::Display for Replica {
 pub(super) struct Plan {
     /// The entries of the file, which may name a partition twice.
     pub targets: Vec<Target>,
-    /// The replicas for which the file names a log dir.
+    /// The replicas for which the file names a log directory.
     pub dirs: Dirs,
 }
 
@@ -72,7 +72,7 @@ impl Plan {
         Ok(Self { targets, dirs })
     }
 
-    /// Returns the wanted replicas. The last entry of a partition counts.
+    /// Returns the target assignment. If a partition is listed more than once, its last entry wins.
     pub(super) fn assignment(&self) -> Assignment {
         self.targets.iter().map(|target| (target.at.clone(), target.replicas.clone())).collect_tree()
     }
@@ -80,7 +80,7 @@ impl Plan {
     /// Checks that the plan can be started.
     ///
     /// # Errors
-    /// A list is empty, or has an element twice.
+    /// A list is empty or contains duplicates.
     pub(super) fn check(&self) -> Result<()> {
         if self.targets.is_empty() {
             return Err(failed("Partition reassignment list cannot be empty"));
@@ -115,7 +115,7 @@ pub(super) fn repeated<T: Ord + Copy>(all: impl IntoIterator<Item = T>, hash: im
     java::hash_order(twice.into_iter().collect(), java::DEFAULT_CAPACITY, hash)
 }
 
-/// Returns replicas with their log dirs in the format of the file.
+/// Returns an assignment with its log directories in the JSON format of the plan.
 pub(super) fn to_json(assignment: &Assignment, dirs: &Dirs) -> Json {
     let partitions = assignment.iter().map(|(at, replicas)| {
         let dir =

@@ -1,4 +1,4 @@
-//! Requests about replicas and their reassignments. Errors are those of the cluster.
+//! Requests about replicas and their reassignments. Errors from the cluster are passed on to the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +12,16 @@ use crate::{
     exception::{Exception, Result},
 };
 
-/// Number of requests that run at the same time. Further requests wait.
+/// Maximum number of concurrent requests.
 const AT_ONCE: usize = 16;
-/// Number of partitions in one description of a topic. Further partitions need further requests.
+/// Maximum number of partitions per response when a topic is described. Larger topics take several requests.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
 /// The running reassignments of a cluster.
 pub(super) type Moves = BTreeMap<TopicPartition, Reassignment>;
 
-/// Returns the ids of the running brokers. A client of controllers gets the ids of the controllers.
+/// Returns the ids of the live brokers. If the client is connected to controllers, it returns their ids
+/// instead.
 pub(super) async fn brokers(client: &Client) -> Result<BTreeSet<NodeId>> {
     Ok(client.cluster().await.map_err(Exception::from_future)?.nodes.iter().map(|node| node.id).collect())
 }
@@ -35,7 +36,7 @@ pub(super) async fn replicas<'a>(
     client: &Client,
     topics: BTreeSet<&'a str>,
 ) -> Result<(Assignment, Option<&'a str>)> {
-    // One unknown topic fails a whole description, so each topic has its own.
+    // Describe each topic separately, because one unknown topic would fail the whole call.
     let describe = |name: &'a str| async move {
         (name, client.describe_topics(&[name.to_owned()], PARTITIONS_PER_RESPONSE).await)
     };
@@ -70,8 +71,9 @@ pub(super) fn unknown(text: &str) -> Exception {
     Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(text)).in_execution()
 }
 
-/// Starts reassignments. An empty list of replicas cancels one. With `same_factor`, the controller refuses
-/// another number of replicas (KIP-860). Returns a line for each partition that has failed.
+/// Starts reassignments. An empty replica list cancels the partition's reassignment. With `same_factor`, the
+/// controller rejects a change of the replication factor (KIP-860). Returns an error line for each partition
+/// that has failed.
 pub(super) async fn reassign(client: &Client, wanted: &Assignment, same_factor: bool) -> Vec<String> {
     let for_all = |error: Error| wanted.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
     let refuse = if same_factor { Refuse::OtherFactor } else { Refuse::Invalid };

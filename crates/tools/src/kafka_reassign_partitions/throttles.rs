@@ -1,4 +1,4 @@
-//! Limits for the speed of moves. They are dynamic configurations of topics and brokers (KIP-73).
+//! Replication throttles for reassignments, which are dynamic configs of topics and brokers (KIP-73).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,18 +18,19 @@ use crate::{
     java,
 };
 
-/// Keys of a topic: the replicas that send, and those that receive.
+/// The topic configs that list the throttled replicas: first the senders, then the receivers.
 const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
-/// Keys of a broker: bytes per second that it sends, and that it receives.
+/// The broker configs with the rate limits for sending and for receiving, in bytes per second.
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-/// Key of a broker: bytes per second between its log dirs.
+/// The broker config with the rate limit for moves between log directories, in bytes per second.
 const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The brokers that send a partition, and those that receive it.
 type Sides = [BTreeSet<NodeId>; 2];
 
-/// Returns the sides of running and wanted moves. The new replicas of a running move cannot send yet.
+/// Returns the senders and receivers of both running and requested moves. Replicas that a running move is
+/// adding cannot be senders yet.
 fn sides<'a>(
     running: &'a Moves,
     wanted: &'a Assignment,
@@ -60,10 +61,11 @@ fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, Sides>) -> BTreeMap<&'a str, [
     topics.into_iter().map(|(topic, lists)| (topic, lists.map(commas))).collect_tree()
 }
 
-/// Limits running and wanted moves between brokers to `rate` bytes per second. `now` has today's replicas.
+/// Throttles running and requested moves between brokers to `rate` bytes per second. `now` is the current
+/// assignment.
 ///
 /// # Errors
-/// The cluster's error.
+/// The cluster returns an error.
 pub(super) async fn limit_brokers(
     client: &Client,
     running: &Moves,
@@ -81,19 +83,19 @@ pub(super) async fn limit_brokers(
     apply(client, changes(ConfigScope::Broker, brokers, &RATES, Some(rate))).await
 }
 
-/// Limits moves between log dirs to `rate` bytes per second, on the brokers of these replicas.
+/// Throttles moves between log directories to `rate` bytes per second, on the brokers of these replicas.
 ///
 /// # Errors
-/// The cluster's error.
+/// The cluster returns an error.
 pub(super) async fn limit_dirs(client: &Client, wanted: &Dirs, rate: i64) -> Result<()> {
     let brokers: BTreeSet<_> = wanted.keys().map(|replica| replica.broker).collect();
     apply(client, changes(ConfigScope::Broker, brokers, &[DIR_RATE], Some(rate))).await
 }
 
-/// Removes the limits of all running brokers, and of the brokers and topics of an assignment.
+/// Removes the throttles from all live brokers, and from the brokers and topics of an assignment.
 ///
 /// # Errors
-/// The cluster's error.
+/// The cluster returns an error.
 pub(super) async fn clear(client: &Client, wanted: &Assignment, console: &mut Console) -> Result<()> {
     let mut brokers = requests::brokers(client).await?;
     brokers.extend(wanted.values().flatten());
@@ -122,7 +124,8 @@ fn changes<T: ToString>(
     names.into_iter().map(|name| (Resource::new(kind, name.to_string()), values.clone())).collect()
 }
 
-/// Makes all changes, and then returns the first error. So a deleted topic leaves no other one throttled.
+/// Applies all changes before it returns the first error, so that a deleted topic does not leave other topics
+/// throttled.
 async fn apply(client: &Client, changes: Vec<ConfigChange>) -> Result<()> {
     let results = client.alter_all_configs(&changes).await;
     results.into_iter().collect::<Result<(), _>>().map_err(Exception::from_future)

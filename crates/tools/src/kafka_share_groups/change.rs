@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
     let ids: BTreeSet<String> = SHARE.ids(client, given).await?.into_iter().collect();
-    // DeleteGroups would delete groups of other types, too.
+    // Check the group type first, because DeleteGroups would also delete groups of other types.
     let listed = SHARE.all(client).await?;
     let mut outcomes = Vec::new();
     for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {

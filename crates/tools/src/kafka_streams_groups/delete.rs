@@ -1,4 +1,4 @@
-//! `--delete`, and the internal topics that go with a group.
+//! `--delete`, including the deletion of a group's internal topics.
 
 use std::collections::BTreeSet;
 
@@ -20,14 +20,14 @@ pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console
     let listed = STREAMS.all(client).await?;
     let mut deleted = Vec::new();
     let mut failed = Vec::new();
-    // Groups that had internal topics, each with the outcome for them.
+    // The groups that had internal topics, each with the result of deleting those topics.
     let mut outcomes = Vec::new();
     for id in java::map_order(ids.into_iter().collect::<Vec<_>>(), |id| id) {
         if let Err(error) = check_empty(&id, &listed) {
             failed.push((id, error));
             continue;
         }
-        // The topology is gone after the deletion.
+        // Find the internal topics first, because the topology is deleted with the group.
         let topics = match given.has("delete-all-internal-topics") {
             true => internal_topics(client, &id, console).await,
             false => Vec::new(),
@@ -46,7 +46,8 @@ pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console
     Ok(())
 }
 
-/// Fails unless the group is a Streams group without members. DeleteGroups would delete other types, too.
+/// Fails unless the group is a Streams group without members. The type must be checked here, because
+/// DeleteGroups would also delete groups of other types.
 fn check_empty(id: &str, listed: &[GroupListing]) -> Result<()> {
     match listed.iter().find(|group| group.id == id).map(|group| group.state.as_str()) {
         Some("Empty") => Ok(()),
@@ -60,8 +61,8 @@ fn check_empty(id: &str, listed: &[GroupListing]) -> Result<()> {
     }
 }
 
-/// Returns the repartition and changelog topics that belong to a group alone. Prints an error for the others,
-/// and if the group cannot be described.
+/// Returns the repartition and changelog topics that belong only to this group, judging by their names.
+/// Prints an error for each other such topic, and if the group cannot be described.
 pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Console) -> Vec<String> {
     let group = match client.streams_group(id).await.map_err(Exception::from_future) {
         Ok(group) => group,
@@ -92,11 +93,12 @@ pub(super) async fn internal_topics(client: &Client, id: &str, console: &mut Con
     internal
 }
 
-/// True if Kafka Streams makes such a name for an internal topic of this application.
+/// True if `topic` follows the naming pattern that Kafka Streams uses for internal topics of this
+/// application.
 fn has_internal_name(topic: &str, application: &str) -> bool {
     const ENDS: [&str; 4] =
         ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
-    /// Topics of joins without a name have a number and `-topic` after one of these.
+    /// The topics of unnamed joins end with one of these, followed by a number and `-topic`.
     const JOINS: [&str; 2] =
         ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE"];
     let numbered = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
@@ -107,7 +109,7 @@ fn has_internal_name(topic: &str, application: &str) -> bool {
         && (is_join || ENDS.into_iter().any(|end| topic.ends_with(end)))
 }
 
-/// Deletes topics and names those that failed. Returns the first error.
+/// Deletes topics, and prints the names of those that could not be deleted. Returns the first error.
 async fn delete_topics(client: &Client, topics: &[String], console: &mut Console) -> Result<()> {
     let failed = java::map_order(client.delete_topics(topics).await?, |(name, _)| name);
     for (name, _) in &failed {

@@ -59,7 +59,8 @@ fn members(group: &StreamsGroup, verbose: bool) -> Table<&Member> {
     table.column("GROUP", Width::AtLeast(15), |_| group.id.clone());
     if verbose {
         table.column("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25), |_| group.target_epoch.to_string());
-        // Kafka's tool has no blank between the topology epoch and the member, so they are one column here.
+        // Kafka's tool prints no space between the topology epoch and the member, so they are one column
+        // here.
         table.column("TOPOLOGY-EPOCH MEMBER", Width::AtLeast(30), |member| {
             format!("{:<15}{}", group.topology_epoch, member.member_id.as_str())
         });
@@ -132,7 +133,7 @@ async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result
         table.column("LOG-END-OFFSET", Width::Fixed(15), |at| or_dash(ends.get(at)));
     }
     table.column("OFFSET-LAG", if verbose { Width::Fixed(15) } else { Width::Open }, |at| {
-        // The whole log is the lag of a partition without a committed offset.
+        // If a partition has no committed offset, its whole log counts as lag.
         let next = offset(at).or_else(|| starts.get(at).copied());
         or_dash(next.zip(ends.get(at).copied()).map(|(next, end)| end - next))
     });

@@ -53,8 +53,8 @@ async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartitio
     Ok(committed.into_keys().filter(|at| group.has_input(&at.topic)).collect())
 }
 
-/// Returns the partitions that `--all-input-topics` and `--input-topic` select. There are none if the group
-/// lacks an offset for one of them.
+/// Returns the partitions that `--all-input-topics` and `--input-topic` select. If the group has no committed
+/// offset for one of them, it prints an error and returns an empty list.
 async fn scope(
     client: &Client,
     given: &Given,

@@ -63,7 +63,7 @@ fn new_topic(given: &Given, name: &str) -> Result<CreatableTopic> {
     Ok(topic.with_assignments(assignments.collect()))
 }
 
-/// Parses the values of `--config`. The last value of a key counts.
+/// Parses the values of `--config`. If a key is repeated, its last value wins.
 fn configs(values: &[&str]) -> Result<Vec<(String, String)>> {
     let mut configs: Vec<(String, String)> = Vec::new();
     for value in values {
@@ -134,7 +134,7 @@ pub(super) async fn alter(client: &Client, given: &Given) -> Result<()> {
     let topics: Vec<_> = topics
         .into_iter()
         .map(|topic| {
-            // The assignment begins with the partitions that exist already.
+            // The assignment also lists the existing partitions, so skip them.
             let new = assignments.iter().skip(topic.partitions.len()).map(|brokers| {
                 let brokers = brokers.iter().map(|id| (*id).into()).collect();
                 CreatePartitionsAssignment::default().with_broker_ids(brokers)

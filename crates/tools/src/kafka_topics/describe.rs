@@ -15,7 +15,7 @@ use crate::{
     options::Given,
 };
 
-/// Most partitions in one response, if `--partition-size-limit-per-response` is not given.
+/// Default of `--partition-size-limit-per-response`.
 const LIMIT: i32 = 2000;
 
 /// Replicas that are being added and removed, by topic and partition.
@@ -27,7 +27,8 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     let mut cluster = client.cluster().await?;
     let moves = moves(client).await?;
     if asked_broker(client).await? != source {
-        // The first broker may have stepped aside. Its metadata is out of date then.
+        // The client has switched brokers. The first one may have fenced itself, in which case its metadata
+        // was stale, so fetch the metadata again.
         topics = wanted(client, given).await?;
         cluster = client.cluster().await?;
     }
@@ -41,7 +42,8 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     Ok(())
 }
 
-/// Returns host and port of the broker that gets the requests which any broker can serve.
+/// Returns the host and port of the broker to which the client currently sends requests that any broker can
+/// serve.
 async fn asked_broker(client: &Client) -> Result<Option<(String, u16)>> {
     Ok(client.peer(To::Any).await?.map(|peer| {
         let (host, port) = peer.address();
@@ -67,14 +69,16 @@ async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>> {
     }
     let limit = given.number("partition-size-limit-per-response")?.unwrap_or(LIMIT);
     let mut topics = client.describe_topics(&names, limit).await?;
-    // The topics go through three maps with these capacities.
+    // In Kafka's tool, the topics pass through three hash maps with these capacities, which determine their
+    // order.
     for capacity in [names.len(), names.len() * 4 / 3 + 1, names.len()] {
         topics = java::hash_order(topics, capacity, |topic| java_string_hash(&topic.name));
     }
     Ok(topics)
 }
 
-/// Asks for replicas that are being moved. Without the right to see them, there are none.
+/// Returns the reassignments in progress, or none if the user is not authorized to list them or the cluster
+/// does not support it.
 async fn moves(client: &Client) -> Result<Moves> {
     match client.reassignments().await.map_err(Exception::from) {
         Err(error)
@@ -87,7 +91,7 @@ async fn moves(client: &Client) -> Result<Moves> {
     }
 }
 
-/// A topic, and what decides which of its lines are printed.
+/// A topic with the context that determines which of its lines are printed.
 struct View<'a> {
     given: &'a Given,
     topic: &'a Topic,

@@ -1,6 +1,6 @@
 //! Finds hanging transactions: open transactions of producers that no coordinator will end.
 //!
-//! Such a transaction stops consumers that read only committed records.
+//! Such a transaction holds back the last stable offset, which blocks `read_committed` consumers.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +55,8 @@ pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) ->
     Ok(())
 }
 
-/// Returns the partitions of a topic, or of all topics. With a broker, only those that it has a replica of.
+/// Returns the partitions of `topic`, or of all topics. If `broker` is given, returns only the partitions
+/// that have a replica on it.
 async fn replicas(
     client: &Client,
     topic: Option<&str>,

@@ -1,7 +1,7 @@
-//! Measures how long brokers have been down, and log dirs offline.
+//! Measures how long brokers have been down and log directories have been offline.
 //!
-//! The balancer moves to another broker at each restart of its host. So the cluster stores the start of each
-//! outage in its metadata (ADR 0064).
+//! The balancer fails over to another broker whenever its own broker restarts, which would reset timers that
+//! exist only in memory. The start of each outage is therefore stored in the cluster metadata (ADR 0064).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Cluster, Goals, Policy};
 
-/// Intervals for which a balancer must see an outage itself, before the stored start counts. After a stop of
-/// the whole cluster, the brokers get this time to return.
+/// Number of intervals for which a balancer must observe an outage itself before it trusts the stored start
+/// time. After a shutdown of the whole cluster, this gives the brokers time to come back.
 const OWN_INTERVALS: i64 = 3;
-/// The key of the outages, among the defaults of all brokers.
+/// The key under which the outages are stored in the cluster-wide default broker config.
 const KEY: StateKey<OutageStarts> = StateKey::new("ottla.state.local.balancer.outages", 1);
 
 /// The part of a broker that has failed.
@@ -26,29 +26,30 @@ const KEY: StateKey<OutageStarts> = StateKey::new("ottla.state.local.balancer.ou
 pub enum OutageKind {
     /// The whole broker.
     Broker,
-    /// One of its log dirs.
+    /// One of its log directories.
     Dir,
 }
 
-/// The wall clock in ms at which each outage began, by kind and broker.
+/// The wall-clock time in ms at which each outage began, by kind and broker.
 pub type OutageStarts = BTreeMap<OutageKind, BTreeMap<NodeId, i64>>;
 
 /// The outages that the cluster has stored.
 #[derive(Clone, Debug)]
 pub struct Outages {
-    /// Their starts.
+    /// Their start times.
     pub stored: OutageStarts,
-    /// The time on the wall clock.
+    /// The current wall-clock time.
     pub wall: Millis,
 }
 
 impl Outages {
-    /// Reads the defaults of all brokers. If the value is unreadable, only the balancer's own timers count.
+    /// Reads the outages from the cluster-wide default broker config. If the value is unreadable, only the
+    /// balancer's own timers count.
     pub fn read(defaults: &Overrides, wall: Millis) -> Self {
         Self { stored: KEY.get(defaults).ok().flatten().unwrap_or_default(), wall }
     }
 
-    /// Prepares the write that replaces the starts in `defaults`.
+    /// Prepares the write that replaces the start times in `defaults`.
     ///
     /// # Errors
     /// The stored value is unreadable.
@@ -66,7 +67,8 @@ impl Outages {
 pub(super) struct Seen(BTreeMap<(OutageKind, NodeId), Millis>);
 
 impl Seen {
-    /// Adds the outages that have lasted too long to the goals. Returns the starts, if they have changed.
+    /// Adds the brokers and log directories whose outage has exceeded the timeout to `goals`. Returns the
+    /// start times to store, if they have changed.
     pub(super) fn give_up(
         &mut self,
         cluster: &Cluster,
@@ -79,7 +81,7 @@ impl Seen {
         let mut starts = OutageStarts::new();
         let brokers = (OutageKind::Broker, down(cluster), &mut goals.leaving);
         let mut offline = cluster.with_offline_dirs();
-        // A broker that does not answer shows no dirs, which does not end their outage.
+        // An unresponsive broker reports no directories, which must not end their outage.
         let silent = cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id);
         offline.extend(silent.filter(|id| {
             before.contains_key(&(OutageKind::Dir, *id)) || outages.start(OutageKind::Dir, *id).is_some()
@@ -97,7 +99,7 @@ impl Seen {
                 if seen_ms.max(stored_ms) >= policy.broker_timeout_ms {
                     given_up.insert(id);
                 }
-                // A quick restart causes no write.
+                // Only confirmed outages are stored, so that a quick restart causes no write.
                 if policy.enabled && (stored.is_some() || is_confirmed) && cluster.replicas_on(id) > 0 {
                     starts.entry(kind).or_default().insert(id, start);
                 }
@@ -111,7 +113,7 @@ impl Seen {
 fn down(cluster: &Cluster) -> BTreeSet<NodeId> {
     let mut down: BTreeSet<NodeId> =
         cluster.brokers.iter().filter(|it| !it.running).map(|it| it.id).collect();
-    // A broker with in-sync replicas works, even if it does not answer this node.
+    // A broker with in-sync replicas is working, even if it does not respond to this node.
     if !down.is_empty() {
         let led = cluster.partitions().filter(|(_, partition)| partition.leader >= 0);
         for replica in led.flat_map(|(_, partition)| &partition.replicas).filter(|it| it.in_sync) {

@@ -1,11 +1,11 @@
-//! Facts about one move.
+//! Properties of a single move.
 
 use ottla_types::{NodeId, TopicPartition};
 
 use crate::{Cluster, Goals, Move, Partition, Reason, Topic};
 
 impl Move {
-    /// Returns the reassignment that a partition is in. Without one, the move changes nothing.
+    /// Returns the partition's ongoing reassignment as a move. If there is none, the move changes nothing.
     pub(crate) fn of(topic: &Topic, partition: &Partition) -> Self {
         Self {
             topic: topic.name.clone(),
@@ -30,7 +30,7 @@ impl Move {
         self.to.iter().copied().filter(|broker| !self.from.contains(broker))
     }
 
-    /// Returns the replicas that stay on their broker and change their log dir, each with its new path.
+    /// Returns the replicas that move to another log directory of the same broker, each with its new path.
     pub fn changing_dirs(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let stays = self.dirs.iter().filter(|(broker, _)| self.from.contains(broker));
         stays.map(|(broker, path)| (*broker, path.as_str()))
@@ -42,8 +42,9 @@ impl Move {
         self.adding().next().is_some() || !self.dirs.is_empty()
     }
 
-    /// True if the move waits for no other partition: it replaces a lost replica, or lowers the replication
-    /// factor. The latter is the remedy when too few brokers are left.
+    /// True if the move must not wait for other partitions, because it replaces a lost replica or lowers the
+    /// replication factor. Lowering the factor is urgent because it is the remedy when too few brokers are
+    /// left.
     #[must_use]
     pub fn is_urgent(&self, cluster: &Cluster, goals: &Goals) -> bool {
         let replaces = |partition| cluster.lost(goals, partition).any(|id| !self.to.contains(&id));
@@ -58,7 +59,7 @@ impl Move {
 }
 
 impl Partition {
-    /// Returns the bytes that its new replicas and log dirs still lack.
+    /// Returns the bytes that remain to be copied to its new replicas and log directories.
     #[must_use]
     pub fn bytes_left(&self) -> u64 {
         let left = self.replicas.iter().map(|replica| match replica.future {

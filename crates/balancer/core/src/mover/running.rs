@@ -1,15 +1,15 @@
-//! One move, from its start to its end.
+//! Tracks a single move from its start to its end, and cancels or retargets it if it cannot complete.
 
 use ottla_types::{Millis, NodeId};
 
 use super::{End, target::other_target};
 use crate::{Actions, Broker, Cluster, Dir, Goals, Move, Partition, Reason, Topic, throttle};
 
-/// Time in which a survey may still show an earlier state, in milliseconds. A broker's metadata lags behind
-/// the controller's.
+/// Time for which a snapshot may still show an earlier state, in milliseconds, because a broker's metadata
+/// lags behind the controller's.
 const GRACE_MS: i64 = 3_000;
-/// Time in which a broker creates the log of a new replica, in milliseconds. After it, a missing log counts
-/// as lost if the broker has an offline log dir.
+/// Time that a broker gets to create the log of a new replica, in milliseconds. After that, a missing log
+/// counts as lost if the broker has an offline log directory.
 const CREATION_MS: i64 = 10_000;
 
 /// A move that was started.
@@ -18,43 +18,44 @@ pub(super) struct Running {
     pub(super) planned: Move,
     /// True if the last step has started it.
     pub(super) is_new: bool,
-    /// True if a survey has shown its target.
+    /// True if a snapshot has shown its target.
     was_seen: bool,
     /// True if this mover has cancelled it.
     is_cancelled: bool,
-    /// Time of the start, or of the last survey that showed it running.
+    /// Time of the start, or of the last snapshot that showed it running.
     since: Millis,
     /// Time of the start, or of the last change of its target.
     targeted: Millis,
-    /// Time of the first election.
+    /// Time at which the preferred leader election was first requested.
     elected: Option<Millis>,
 }
 
-/// The state of a move in a survey.
+/// The state of a move according to a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Runs,
     /// It waits for a lost replica, which no broker can replace.
     Stuck,
-    /// The survey does not show it, but may be out of date.
+    /// The snapshot does not show the move, but may be stale.
     Doubtful,
     Ended(End),
 }
 
-/// True if a broker must lose its replicas.
+/// True if a broker must be drained, because it is leaving or cordoned.
 pub(super) fn leaves(cluster: &Cluster, goals: &Goals, id: NodeId) -> bool {
     goals.leaving.contains(&id) || cluster.broker(id).is_some_and(Broker::is_cordoned)
 }
 
-/// True if only lost replicas have the records of a partition. Its move can neither end nor be cancelled, and
-/// must not hold up the repair of other partitions.
+/// True if only lost replicas have the records of a partition. Its move can neither complete nor be
+/// cancelled, and must not block the repair of other partitions.
 pub(super) fn is_stranded(cluster: &Cluster, goals: &Goals, partition: &Partition) -> bool {
     let mut old = partition.replicas.iter().filter(|it| !partition.adding.contains(&it.broker));
     partition.leader < 0 && old.all(|it| cluster.is_lost(goals, partition, it))
 }
 
-/// Returns the reassignment of a partition, if the balancer's throttle names it. Also returns one of another
-/// tool that waits for a lost replica, because it would pause all moves forever.
+/// Returns a partition's reassignment if the mover should adopt it. That is the case if the balancer's
+/// throttle list names it, and also if another tool started it and it waits for a lost replica, because it
+/// would otherwise pause all moves forever.
 pub(super) fn left_over(
     cluster: &Cluster,
     goals: &Goals,
@@ -67,12 +68,13 @@ pub(super) fn left_over(
     (is_own || is_stuck).then(|| Move::of(topic, partition))
 }
 
-/// Returns the log dir that has a broker's replica.
+/// Returns the log directory that contains a broker's replica.
 fn dir_of<'a>(cluster: &'a Cluster, partition: &Partition, broker: NodeId) -> Option<&'a Dir> {
     cluster.broker(broker)?.dirs.get(partition.replica(broker)?.dir?)
 }
 
-/// Returns the log dirs that replicas are leaving, and may stay in. Each comes with its broker.
+/// Returns the log directories that replicas are moving out of, but could stay in if the move is cancelled,
+/// each with its broker.
 fn way_back<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<Item = (NodeId, &'a Dir)> {
     let moving = partition.replicas.iter().filter(|replica| replica.future.is_some());
     let dirs =
@@ -81,13 +83,13 @@ fn way_back<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<It
 }
 
 impl Running {
-    /// True if the survey shows this move, and it cannot end.
+    /// True if the snapshot shows this move, and it cannot complete.
     pub(super) fn is_blocked(&self, cluster: &Cluster) -> bool {
         let same = |now: &&Partition| now.target().eq(self.planned.to.iter().copied());
         self.planned.find(cluster).filter(same).is_some_and(|partition| cluster.is_blocked(partition))
     }
 
-    /// Returns a move that runs already.
+    /// Adopts a move that is already running.
     pub(super) fn found(planned: Move, now: Millis) -> Self {
         Self {
             planned,
@@ -122,7 +124,7 @@ impl Running {
         }
     }
 
-    /// Looks at the move in a new survey. Cancels it if the mover `stops`, or if it is of no use any more.
+    /// Checks the move against a new snapshot. Cancels it if the mover `stops`, or if it has become useless.
     pub(super) fn follow(
         &mut self,
         cluster: &Cluster,
@@ -144,7 +146,7 @@ impl Running {
             return self.steer(cluster, goals, stops, now, actions);
         }
         let is_early = now < self.since.plus(GRACE_MS);
-        // The dirs of a broker that is down are unknown.
+        // The directories of a broker that is down are unknown, so its replica is assumed to have arrived.
         let has_dir = |(broker, path)| dir_of(cluster, partition, broker).is_none_or(|now| now.path == path);
         if has_target && self.planned.changing_dirs().all(has_dir) {
             let preferred = partition.replicas.first().filter(|first| first.in_sync);
@@ -157,7 +159,8 @@ impl Running {
             }
             return Verdict::Ended(End::Done);
         }
-        // A cancelled reassignment leaves the old replicas in another order.
+        // The order is ignored, because a cancelled reassignment leaves the old replicas in a different
+        // order.
         let is_undone =
             partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
         match (self.is_cancelled, is_early) {
@@ -167,7 +170,8 @@ impl Running {
         }
     }
 
-    /// Cancels a move that a survey shows, or gives it another target, if it cannot go on as it is.
+    /// Handles a move that the snapshot shows as running: cancels it or gives it another target if it cannot
+    /// continue as it is.
     fn steer(
         &mut self,
         cluster: &Cluster,
@@ -185,9 +189,10 @@ impl Running {
         let is_stuck =
             cluster.lost(goals, partition).any(|id| self.planned.to.contains(&id) && !may_appear(&id));
         let must_leave = partition.target().any(|id| is_new(&id) && leaves(cluster, goals, id));
-        // A partition that has lost a replica keeps each finished copy.
+        // A partition that has lost a replica keeps every new replica that has caught up.
         let has_copy = partition.replicas.iter().any(|it| it.in_sync && is_new(&it.broker));
-        // The move may be another command's, so this mover's goals do not tell.
+        // Whether the move replaces a failed replica is read from the snapshot and not from this mover's
+        // goals, because another command may have started it.
         let restores =
             partition.replicas.iter().any(|it| partition.removing.contains(&it.broker) && !cluster.works(it));
         let is_useless =
@@ -214,18 +219,20 @@ impl Running {
         goals.resizes(&self.planned.topic) && self.planned.from.len() != self.planned.to.len()
     }
 
-    /// False if the partition needs a new replica for `min.insync.replicas`. Also false for a move out of a
-    /// cordoned log dir, because the broker refuses to keep the replica there.
+    /// True if the move can be cancelled. That is not the case if the partition needs a new replica to
+    /// satisfy `min.insync.replicas`, or if the replica is leaving a cordoned log directory, because the
+    /// broker refuses to keep it there.
     fn may_cancel(&self, cluster: &Cluster, goals: &Goals, topic: &Topic, partition: &Partition) -> bool {
         if !partition.is_reassigned() {
             return way_back(cluster, partition).next().is_some();
         }
-        // After a change of target, earlier new replicas count as old. A cancellation would keep them.
+        // After a change of target, the replicas that the earlier target added count as old ones, so a
+        // cancellation would keep them.
         if partition.adding.len() != partition.removing.len() && !self.resizes(goals) {
             return false;
         }
-        // A silent broker may be down or slow. Its new replica counts as lost, and its old replica is not
-        // counted.
+        // An unresponsive broker may be down or merely slow, so assume the worst: a new replica on it counts
+        // as one that the cancellation loses, and an old replica on it does not count as one that stays.
         let in_sync = || partition.replicas.iter().filter(|it| it.in_sync);
         let stay = in_sync().filter(|it| cluster.runs(it.broker) && !partition.adding.contains(&it.broker));
         let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();

@@ -6,24 +6,25 @@ use ottla_types::NodeId;
 
 use crate::{Cluster, Dir, Goals, Move};
 
-/// Number of empty partitions that take the place of one move with bytes.
+/// Number of moves of empty partitions that together take the slot of one move with data.
 const EMPTY_PER_MOVE: usize = 16;
-/// Maximum number of partitions that only change their leader at a time. More of them wait.
+/// Maximum number of concurrent moves that only change the leader. Further ones wait.
 const LEADER_CHANGES: usize = 250;
 
 /// The work that the running moves give to each broker.
 pub(super) struct Slots<'a> {
     cluster: &'a Cluster,
     goals: &'a Goals,
-    /// Weight that a broker can carry.
+    /// Maximum total weight of the moves on one broker.
     capacity: usize,
     weights: BTreeMap<NodeId, usize>,
-    /// The part of `weights` for which urgent moves wait: other urgent moves that are copying.
+    /// The share of `weights` that comes from urgent moves that are still copying. Urgent moves wait only for
+    /// these.
     urgent: BTreeMap<NodeId, usize>,
-    /// For each broker, the copies of the first partition whose urgent move waits for a slot. Partitions with
-    /// more copies leave one slot free.
+    /// For each broker, the number of healthy replicas of the first partition whose urgent move is waiting
+    /// for a slot there. Partitions with more healthy replicas must leave one slot free for it.
     claims: BTreeMap<NodeId, usize>,
-    /// Bytes that are on their way to each log dir.
+    /// Bytes that running moves will still copy into each log directory.
     incoming: BTreeMap<(NodeId, &'a str), u64>,
     leader_changes: usize,
 }
@@ -44,12 +45,15 @@ impl<'a> Slots<'a> {
         }
     }
 
-    /// True if the move can start now, and can make its copies. An urgent move without a slot claims one.
+    /// True if the move can start now and is able to copy its data. An urgent move that finds no free slot
+    /// reserves one.
     pub(super) fn fit(&mut self, planned: &Move) -> bool {
         let is_urgent = planned.is_urgent(self.cluster, self.goals);
-        // A broker that is down delays the end of a reassignment, but not the new copy.
+        // An old replica on a broker that is down delays the completion of a reassignment, but not the copy
+        // to the new replica.
         let may_be_down = |id| is_urgent && planned.from.contains(&id) && planned.copies();
-        // The controller refuses a target with a cordoned broker, even if that has the replica.
+        // The controller rejects a target that includes a cordoned broker, even if that broker already has
+        // the replica.
         let takes = |id: &NodeId| {
             self.cluster.broker(*id).is_some_and(|it| (it.running || may_be_down(it.id)) && !it.is_cordoned())
         };
@@ -88,7 +92,7 @@ impl<'a> Slots<'a> {
         !self.urgent.is_empty() || self.leader_changes > 0
     }
 
-    /// Counts a move that runs.
+    /// Accounts for a running move.
     pub(super) fn occupy(&mut self, planned: &Move) {
         self.leader_changes += usize::from(!planned.copies());
         let Some(partition) = planned.find(self.cluster) else { return };
@@ -116,7 +120,7 @@ impl<'a> Slots<'a> {
         receivers(planned).chain(sends.map(|partition| partition.leader))
     }
 
-    /// Returns the log dir that gets the copy on a broker.
+    /// Returns the log directory that receives the copy on a broker.
     fn destination(&self, planned: &Move, id: NodeId) -> Option<&'a Dir> {
         let mut dirs = self.cluster.broker(id)?.dirs.iter();
         match planned.dirs.iter().find(|(broker, _)| *broker == id) {

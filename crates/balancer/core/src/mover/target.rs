@@ -5,8 +5,9 @@ use ottla_types::NodeId;
 use super::running::leaves;
 use crate::{Broker, Cluster, Dir, Goals, Partition, Topic};
 
-/// Returns a target with fewer lost replicas and leaving brokers, for a move that cannot end. Racks come
-/// first, and then brokers that have the partition. The next plan mends the counts.
+/// Returns a target with fewer lost replicas and leaving brokers, for a move that cannot complete.
+/// Replacements are chosen first for their spread over racks, and then for already having the partition. Any
+/// imbalance in replica counts is left to the next plan.
 pub(super) fn other_target(
     cluster: &Cluster,
     goals: &Goals,
@@ -26,7 +27,8 @@ pub(super) fn other_target(
     };
     let old: Vec<_> = partition.target().collect();
     let mut to = old.clone();
-    // Each partition begins with another broker, so that one broker does not get all copies.
+    // The search starts at a different broker for each partition, so that one broker does not receive all
+    // copies.
     let count = cluster.brokers.len();
     let brokers = cluster.brokers.iter().cycle().skip(partition.index as usize % count.max(1)).take(count);
     let must_go = |id| leaves(cluster, goals, id) || cluster.lost(goals, partition).any(|lost| lost == id);
@@ -42,7 +44,7 @@ pub(super) fn other_target(
             to = next;
         }
     }
-    // The controller refuses a target with a cordoned broker.
+    // The controller rejects a target that includes a cordoned broker.
     let is_cordoned = |id: &NodeId| cluster.broker(*id).is_some_and(Broker::is_cordoned);
     (to != old && !to.iter().any(is_cordoned)).then_some(to)
 }

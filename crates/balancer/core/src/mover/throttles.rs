@@ -1,4 +1,5 @@
-//! Derives the throttles from the running moves. So a throttle ends with its move.
+//! Derives the throttles from the running moves in every step, so that a throttle is removed when its move
+//! ends.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,8 @@ impl Mover {
     /// Returns the changes that throttle the running moves, and no others.
     pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<Setting> {
         let mut lists: BTreeMap<&str, [Entries; 2]> = BTreeMap::new();
-        // A throttle also counts the bytes that producers write. Without room for those bytes, a move might
-        // never catch up.
+        // A throttle also counts the bytes that producers write, so their traffic is added to the rate.
+        // Otherwise a move might never catch up.
         let mut traffic: BTreeMap<NodeId, u64> = BTreeMap::new();
         for planned in self.running.values().map(|run| &run.planned).filter(|planned| planned.copies()) {
             let Some(partition) = planned.find(cluster) else { continue };
@@ -40,7 +41,8 @@ impl Mover {
                 }
             }
         }
-        // Moves between log dirs cannot be adopted. They keep their limit until they end.
+        // Moves between log directories cannot be adopted, so their brokers keep the rate until these moves
+        // end.
         let replicas = cluster.partitions().flat_map(|(_, partition)| &partition.replicas);
         let copying: Vec<NodeId> = replicas.filter(|it| it.future.is_some()).map(|it| it.broker).collect();
         for broker in cluster.brokers.iter().filter(|broker| broker.running) {
@@ -59,7 +61,8 @@ impl Mover {
         settings
     }
 
-    /// Gives a broker a rate. Each rate is set once, so two movers with different limits do not take turns.
+    /// Sets a broker's throttle rate. A mover overwrites an existing rate only once for each new value, so
+    /// that two movers with different limits do not keep overwriting each other.
     fn limit(&mut self, broker: &Broker, wanted: Option<u64>, settings: &mut Vec<Setting>) {
         let is_near = |set: &&Option<u64>| match (**set, wanted) {
             (Some(set), Some(wanted)) => set.abs_diff(wanted) <= wanted / 5,

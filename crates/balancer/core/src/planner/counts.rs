@@ -1,4 +1,4 @@
-//! Even numbers of replicas: on brokers, in log dirs, and for each topic.
+//! Balances replica counts: across brokers, across the log directories of a broker, and for each topic.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -12,16 +12,18 @@ use super::{
 };
 use crate::Reason;
 
-/// Number of replicas that are compared for one move, times the replicas of the cluster.
+/// Divided by the number of replicas in the cluster, this gives the number of candidates that are compared
+/// for one move.
 const COMPARISONS: usize = 1_000_000;
-/// Lowest number of replicas that are compared for one move, however large the cluster is.
+/// Minimum number of candidates that are compared for one move, however large the cluster is.
 const MIN_COMPARED: usize = 6;
-/// Difference in replicas of a topic that is always tolerated. Kafka's own placement reaches 3.
+/// Difference between brokers in the replica count of a topic that is always tolerated. Kafka's own placement
+/// produces differences of up to 3.
 const TOPIC_SLACK: usize = 4;
 
 struct Replicas<'m, 'a> {
     model: &'m mut Model<'a>,
-    /// Pairs of bins without a candidate. The next round looks at them again.
+    /// Pairs of bins for which no candidate was found. They are tried again in the next round.
     blocked: BTreeSet<(usize, usize)>,
 }
 
@@ -30,7 +32,8 @@ impl Units for Replicas<'_, '_> {
         self.model.bins[bin].count
     }
 
-    /// Racks never forbid a move inside one. So the replicas that can change racks are saved for later.
+    /// Moves within a rack are preferred, because rack constraints never forbid them. This saves the replicas
+    /// that are able to change racks for later.
     fn is_near(&self, from: usize, to: usize) -> bool {
         let rack = |bin: usize| self.model.nodes[self.model.bins[bin].node].rack;
         rack(from) == rack(to)
@@ -57,7 +60,7 @@ pub(super) fn even_brokers(model: &mut Model<'_>) {
     level(&mut Replicas { model, blocked: BTreeSet::new() }, &open);
 }
 
-/// Evens the log dirs of each broker, if they differ by more than two replicas and a tenth.
+/// Balances the log directories of each broker, if their replica counts differ by more than two plus 10%.
 pub(super) fn even_dirs(model: &mut Model<'_>) {
     for node in model.open.clone() {
         let dirs = model.open_dirs(node);
@@ -77,7 +80,7 @@ fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item =
     let giving = &model.nodes[giver.node];
     let taking = &model.nodes[taker.node];
     let fullest = giving.dirs.clone().map(|dir| model.bins[dir].count).max().unwrap_or(0);
-    // With replicas of this size, bytes and replica counts become even at the same time.
+    // Moving replicas of this size would balance bytes and replica counts at the same time.
     let ideal = (giver.weight[0] - taker.weight[0]) / giver.count.saturating_sub(taker.count).max(1) as f64;
     // Partitions with one replica must be spread evenly, or else the leaders cannot be balanced.
     let singles = giving.singles.cmp(&(taking.singles + 1));
@@ -93,7 +96,7 @@ fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item =
     })
 }
 
-/// Spreads each topic whose replicas are clearly crowded on some brokers.
+/// Spreads out each topic whose replicas are clearly concentrated on some brokers.
 pub(super) fn even_topics(model: &mut Model<'_>) {
     for topic in 0..model.topics.len() {
         let slots = model.topics[topic].slots.clone();
@@ -107,10 +110,12 @@ pub(super) fn even_topics(model: &mut Model<'_>) {
     }
 }
 
-/// Moves replicas between brokers that differ by more than `slack` and a quarter. Returns true if any moved.
+/// Moves replicas of a topic between brokers whose counts differ by more than `slack` plus 25%. Returns true
+/// if any moved.
 fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
     let count = |model: &Model<'_>, node| model.of_topic(topic, node)[0];
-    // Racks of different sizes force different shares of the topics on their brokers.
+    // The tolerance is doubled across racks, because racks of different sizes force their brokers to hold
+    // different shares of a topic.
     let differ = |model: &Model<'_>, from: usize, to: usize| {
         let factor = if model.nodes[from].rack == model.nodes[to].rack { 1 } else { 2 };
         count(model, from) - count(model, to) > factor * (slack as i64 + count(model, to) / 4)
@@ -140,7 +145,8 @@ fn spread_topic(model: &mut Model<'_>, topic: usize, slack: usize) -> bool {
     model.steps != steps
 }
 
-/// Moves a slot. If the totals need it, a replica of a topic that gains by it goes the other way.
+/// Moves a slot. If that would unbalance the brokers' total counts, swaps it with a replica whose topic
+/// benefits from moving in the opposite direction.
 fn exchange(model: &mut Model<'_>, slot: usize, from: usize, to: usize) {
     let mut back = None;
     if model.bins[from].count <= model.bins[to].count {

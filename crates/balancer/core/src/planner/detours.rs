@@ -1,7 +1,8 @@
-//! Removes needless copies, which the greedy steps before have caused.
+//! Removes unnecessary copies that the earlier greedy steps have added to the plan.
 //!
-//! Moves around a cycle of brokers leave all counts as they are. If their costs add up to less than zero,
-//! the plan gets shorter. This is the cancelling of negative cycles in a minimum-cost flow.
+//! Moving one replica along each edge of a cycle of brokers leaves all replica counts unchanged. The cost of
+//! an edge is the number of copies that it adds to the plan, so a cycle with a negative total cost makes the
+//! plan shorter. This is negative cycle cancelling, as in minimum-cost flow algorithms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +11,17 @@ use crate::Reason;
 
 /// Maximum number of a broker's copies that are tried on another broker. Further copies are ignored.
 const TRIED: usize = 64;
-/// Number of edges that all searches together may look at. Beyond it, detours stay.
+/// Maximum number of edges that all searches together may examine. Any remaining detours stay in the plan.
 const MAX_WORK: usize = 30_000_000;
-/// Highest number of times that the graph is built. Beyond it, detours stay.
+/// Maximum number of times that the graph is built. Any remaining detours stay in the plan.
 const MAX_GRAPHS: usize = 4;
 
 /// The cost of an edge, and the slot that moves. Without a slot, two brokers only exchange their counts.
 type Edge = (i8, Option<usize>);
 
 struct Graph {
-    /// For each pair of brokers, slots on the first whose partition has left the second. Copies are last.
+    /// For each pair of brokers, the slots on the first whose partition the plan moves off the second. Slots
+    /// that are copies come last.
     returns: BTreeMap<(usize, usize), Vec<usize>>,
     /// For each broker, the slots that the plan copies there.
     copies: Vec<Vec<usize>>,
@@ -47,7 +49,7 @@ pub(super) fn remove(model: &mut Model<'_>) {
                 changed |= std::mem::replace(&mut costs[from][to], cost) != cost;
             }
             if !changed {
-                // Two edges need the same partition.
+                // Two edges of the cycle need the same partition, so one edge is removed to break the cycle.
                 costs[cycle[0].0][cycle[0].1] = None;
             }
         }
@@ -107,7 +109,8 @@ impl Graph {
             && edges.iter().zip(cycle).all(|(&(cost, slot), &(_, to))| {
                 slot.is_none_or(|slot| {
                     let before = i8::from(model.is_copy(slot));
-                    // A return to another log dir saves less than expected.
+                    // The actual cost is checked, because a replica that returns to its broker but to another
+                    // log directory saves less than expected.
                     model.relocate(slot, to, Fill::ToMargin, Reason::Replicas)
                         && i8::from(model.is_copy(slot)) - before == cost
                 })
@@ -115,7 +118,7 @@ impl Graph {
     }
 }
 
-/// Returns the edges of a cycle with a negative sum, by Bellman and Ford.
+/// Returns the edges of a cycle with a negative total cost, using the Bellman-Ford algorithm.
 fn negative_cycle(costs: &[Vec<Option<i8>>], work: &mut usize) -> Option<Vec<(usize, usize)>> {
     let size = costs.len();
     let mut distance = vec![0_i64; size];
@@ -133,7 +136,7 @@ fn negative_cycle(costs: &[Vec<Option<i8>>], work: &mut usize) -> Option<Vec<(us
                 }
             }
         }
-        // A walk of so many steps backwards can only end on a cycle.
+        // If `size` predecessors can be followed, the vertex that is reached must be on a cycle.
         if let Some(start) = (0..size).try_fold(last?, |at, _| previous[at]) {
             let mut cycle = vec![(previous[start]?, start)];
             while let Some(&(at, _)) = cycle.last().filter(|&&(at, _)| at != start) {

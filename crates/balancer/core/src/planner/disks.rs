@@ -1,4 +1,4 @@
-//! File systems, and the room on them.
+//! Models file systems and their free space.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use crate::{Cluster, Dir, Goals};
 
 /// A file system.
 pub(super) struct Disk {
-    /// Bytes that may be added. Negative above the limit.
+    /// Bytes that can be added before the disk limit is reached. Negative above the limit.
     pub(super) room: i128,
     /// Bytes that running moves will free. No step may use them, because these moves may be cancelled.
     pub(super) freed: i128,
-    /// Bytes below the limit that are left for growth.
+    /// Headroom below the limit, in bytes, that is reserved for growth.
     pub(super) margin: i128,
 }
 
 impl Disk {
-    /// True if the disk gets no replica that only evens out the load.
+    /// True if the disk is too full to receive replicas that move only to balance the load.
     pub(super) fn is_near_limit(&self) -> bool {
         self.room < 2 * self.margin
     }
@@ -29,7 +29,7 @@ impl Disk {
     }
 }
 
-/// Bytes of a bin: those that it has, and those that running moves will add and remove.
+/// The bytes that a bin stores, and those that running moves will add and remove.
 #[derive(Clone, Copy, Default)]
 struct Usage {
     stored: i128,
@@ -37,23 +37,24 @@ struct Usage {
     freed: i128,
 }
 
-/// The highest use of a disk that a step may cause.
+/// How full a step may make a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fill {
-    /// Up to the limit, and also on a broker with an offline log dir. That dir may have an old log of the
-    /// partition, so only replicas that must leave go to such a broker.
+    /// Up to the limit, and even on a broker with an offline log directory. Because that directory may
+    /// contain an old log of the partition, only replicas that must leave their broker are placed on such a
+    /// broker.
     LastResort,
     ToLimit,
     ToMargin,
 }
 
 impl Model<'_> {
-    /// Returns the disk of a log dir.
+    /// Returns the disk of a log directory.
     pub(super) fn disk(&self, dir: Option<usize>) -> Option<usize> {
         self.bins[dir?].dir.map(|(_, disk)| disk)
     }
 
-    /// Returns the log dirs of a bin that accept a replica of the slot's partition.
+    /// Returns the log directories of a bin that can accept a replica of the slot's partition.
     pub(super) fn dirs_with_room(&self, slot: usize, to: usize, fill: Fill) -> impl Iterator<Item = usize> {
         let margins = match fill {
             Fill::LastResort | Fill::ToLimit => 0,
@@ -74,7 +75,8 @@ impl Model<'_> {
         self.home(slot, node).filter(|home| home.dir == dir).map_or(self.part(slot).bytes, |home| home.bytes)
     }
 
-    /// Finds the file systems. Kafka does not name them, so log dirs that look alike count as one.
+    /// Groups log directories into file systems. Kafka's API does not identify file systems, so directories
+    /// of a broker with the same size and about the same free space count as one.
     pub(super) fn add_disks(
         &mut self,
         cluster: &Cluster,
@@ -91,7 +93,8 @@ impl Model<'_> {
                         && other.free_bytes.abs_diff(dir.free_bytes) <= dir.total_bytes / 100
                 };
                 let mut group: Vec<_> = rest.iter().copied().filter(|(_, other)| alike(other)).collect();
-                // One file system cannot store far more bytes than it uses.
+                // If their logs add up to far more than the used bytes, the directories cannot be on one file
+                // system.
                 let used = i128::from(dir.total_bytes.saturating_sub(dir.free_bytes));
                 if group.iter().map(|&(bin, _)| usage[bin].stored).sum::<i128>() > used * 3 / 2 {
                     group = vec![(first, dir)];
@@ -105,7 +108,8 @@ impl Model<'_> {
                     freed += usage[bin].freed;
                     self.bins[bin].dir = Some((dir, self.disks.len()));
                 }
-                // The margin is 4 % of the limit. The log dir of an added replica may be unknown yet.
+                // The margin is 4% of the limit. An added replica whose log directory is still unknown is
+                // charged to every disk of its broker.
                 let margin = i128::from(dir.total_bytes) * i128::from(percent) / 2500;
                 self.disks.push(Disk { room: room - usage[node].added, freed, margin });
             }

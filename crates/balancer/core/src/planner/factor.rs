@@ -1,7 +1,8 @@
 //! Changes a topic's replication factor.
 //!
-//! A copy of the cluster gets the new factor: surplus replicas are removed, and missing ones are put on dead
-//! brokers that do not exist. The planner replaces these like all lost replicas, so racks and disks count.
+//! The new factor is applied to a copy of the cluster snapshot: surplus replicas are removed, and missing
+//! ones are placed on fictitious dead brokers. The planner then replaces these like any lost replica, which
+//! takes racks and disks into account.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use super::{
 };
 use crate::{Broker, Cluster, Factor, Goals, Move, Partition, Plan, Problem, Reason, Replica, Topic};
 
-/// Plans the moves that give a topic another factor. Partitions that move already are left to a later plan,
-/// unless the lower factor lets their move end.
+/// Plans the moves that change a topic's replication factor. Partitions that are already moving are left to a
+/// later plan, unless the lower factor allows their move to complete.
 pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: &Withheld) -> Plan {
     let before = cluster.loads();
     let mut unchanged = Plan { after: before.clone(), before, ..Plan::default() };
@@ -42,7 +43,7 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: 
     for partition in wanted.topics[at].partitions.iter_mut().filter(|one| changed.contains_key(&one.index)) {
         resize(cluster, partition, factor.replicas, &mut counts);
     }
-    // A reassignment that keeps a dead broker would not end.
+    // Dead brokers are treated as leaving, because a reassignment that keeps one would never complete.
     let brokers = wanted.topics[at].partitions.iter().flat_map(Partition::brokers);
     let goals = Goals { leaving: brokers.filter(|id| !cluster.runs(*id)).collect(), ..goals.clone() };
     let in_scope = |of: &Topic, one: &Partition| of.id == topic.id && changed.contains_key(&one.index);
@@ -85,12 +86,13 @@ fn obstacle(
     }
 }
 
-/// Gives a partition `factor` replicas. `counts` has the replicas of each broker, and loses the removed ones.
+/// Gives a partition `factor` replicas. `counts` holds the number of replicas on each broker, and is
+/// decremented for each removed replica.
 fn resize(cluster: &Cluster, partition: &mut Partition, factor: usize, counts: &mut BTreeMap<NodeId, usize>) {
     partition.adding.clear();
     partition.removing.clear();
     while partition.replicas.len() > factor {
-        // The replica with the highest rank goes. So an in-sync replica goes only after all others.
+        // The replica with the highest rank is removed, so in-sync replicas are removed last.
         let rank = |replica: &Replica| {
             let id = replica.broker;
             let is_cordoned = cluster.broker(id).is_some_and(Broker::is_cordoned);

@@ -1,4 +1,5 @@
-//! Even numbers of leaders. Another order of replicas costs nothing, so copies are the last resort.
+//! Balances leader counts. Reordering the replicas of a partition costs nothing, so replicas are only copied
+//! as a last resort.
 
 use std::{
     cmp::Reverse,
@@ -17,11 +18,12 @@ const COMPARED: usize = 32;
 
 struct Leaders<'m, 'a> {
     model: &'m mut Model<'a>,
-    /// For each leading broker and each other broker, slots there that could lead. Some may be outdated.
+    /// For each pair of a leading broker and another broker, the slots on the latter that could take over a
+    /// leadership. Some entries may be stale.
     heirs: Vec<BTreeMap<usize, Vec<usize>>>,
-    /// Highest number of copies that one change may add. `None` allows no swap at all.
+    /// Maximum number of copies that one change may add to the plan. `None` forbids swaps altogether.
     budget: Option<i8>,
-    /// Pairs of brokers without a swap. The next round looks at them again.
+    /// Pairs of brokers for which no swap was found. They are tried again in the next round.
     blocked: BTreeSet<(usize, usize)>,
     scale: Scale,
 }
@@ -62,7 +64,7 @@ impl Leaders<'_, '_> {
         }
     }
 
-    /// Returns some slots that can take a leadership, and forgets outdated ones.
+    /// Returns up to `wanted` slots that can take over a leadership, and removes stale entries.
     fn heirs(&mut self, from: usize, to: usize, wanted: usize) -> &[usize] {
         let Some(slots) = self.heirs[from].get_mut(&to) else { return &[] };
         let mut valid = 0;
@@ -76,7 +78,8 @@ impl Leaders<'_, '_> {
         &slots[..valid]
     }
 
-    /// Finds a leader that can move, and a follower that goes the other way if the totals need it.
+    /// Finds a leader replica that can move, and a follower replica that moves in the opposite direction if
+    /// that is needed to keep the replica counts balanced.
     fn find_swap(&mut self, from: usize, to: usize) -> Option<(usize, Option<usize>)> {
         let budget = if self.blocked.contains(&(from, to)) { return None } else { self.budget? };
         let model = &*self.model;

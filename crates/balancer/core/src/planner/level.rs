@@ -1,11 +1,12 @@
-//! Makes counts even by augmenting paths: a unit may reach a low bin through other bins.
+//! Balances counts across bins with augmenting paths: if no unit can move directly from a full bin to an
+//! emptier one, units are shifted along a path through other bins.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Things that can be handed from bin to bin: replicas or leaderships.
 pub(super) trait Units {
     fn count(&self, bin: usize) -> usize;
-    /// True if shifts between two bins are better than others.
+    /// True if shifts between these two bins are preferred.
     fn is_near(&self, _from: usize, _to: usize) -> bool {
         true
     }
@@ -15,7 +16,7 @@ pub(super) trait Units {
     fn shift(&mut self, from: usize, to: usize) -> bool;
 }
 
-/// Shifts units until no bin can reach another with at least two fewer.
+/// Shifts units until there is no path from any bin to a bin with at least two units fewer.
 pub(super) fn level(units: &mut impl Units, bins: &[usize]) {
     let mut active = bins.to_vec();
     while let Some(from) = active.iter().copied().max_by_key(|&bin| units.count(bin)) {
@@ -26,7 +27,7 @@ pub(super) fn level(units: &mut impl Units, bins: &[usize]) {
         let mut lowest = None;
         let mut best = usize::MAX;
         for &to in &active {
-            // A near bin wins even with one unit more.
+            // A near bin is preferred even if it has one unit more.
             let rank = 2 * units.count(to) + if units.is_near(from, to) { 0 } else { 3 };
             if rank < best && units.count(to) + 1 < high && units.can_shift(from, to) {
                 lowest = Some(to);
@@ -40,7 +41,8 @@ pub(super) fn level(units: &mut impl Units, bins: &[usize]) {
     }
 }
 
-/// Shifts units along a shortest path to a bin with at least two fewer. Returns the bins that cannot improve.
+/// Shifts units along a shortest path from `start` to a bin with at least two units fewer. Returns the bins
+/// that cannot be improved.
 fn augment(units: &mut impl Units, active: &[usize], start: usize) -> BTreeSet<usize> {
     let mut previous = BTreeMap::from([(start, start)]);
     let mut queue = VecDeque::from([start]);
@@ -54,7 +56,7 @@ fn augment(units: &mut impl Units, active: &[usize], start: usize) -> BTreeSet<u
             previous.insert(to, from);
             queue.push_back(to);
             if units.count(to) + 1 < units.count(start) {
-                // Going backwards, each bin frees room before it receives.
+                // The path is followed backwards, so that each bin frees space before it receives a unit.
                 while to != start && units.shift(previous[&to], to) {
                     to = previous[&to];
                 }

@@ -1,4 +1,9 @@
-//! The cluster as the planner sees it. Everything is named by its position in a list of [`Model`].
+//! The planner's mutable model of the cluster.
+//!
+//! Everything is identified by its index in one of the lists of [`Model`]. A *slot* is a replica, which keeps
+//! its index when a step moves it, and remembers its original location as its *home*. A *bin* is a place that
+//! holds replicas, either a broker or a log directory, so that the same algorithms can balance both. A bin is
+//! *open* if it accepts replicas.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,12 +15,14 @@ use ottla_types::{NodeId, TopicId};
 use super::disks::Disk;
 use crate::{Broker, Cluster, Dir, Goals, Partition, Reason, Topic};
 
-/// A topic gets a table of counts if it has one replica for so many brokers. Smaller topics are searched.
+/// A topic gets a table of per-broker counts if it has at least one replica for this many brokers. For
+/// smaller topics, the slots are scanned instead.
 const BROKERS_PER_REPLICA: usize = 16;
 
-/// Selects the partitions whose replicas may be copied, and only those that must leave. `None` for all goals.
+/// Restricts a plan to the selected partitions, and to their replicas that must leave. `None` pursues all
+/// goals for all partitions.
 pub(super) type Scope<'a> = Option<&'a dyn Fn(&Topic, &Partition) -> bool>;
-/// Partitions whose moves would give up racks without consent, by topic id and index.
+/// Partitions whose moves would reduce rack diversity without the operator's consent, by topic id and index.
 pub(super) type Withheld = BTreeSet<(TopicId, i32)>;
 
 /// The inputs for each partition of a new model.
@@ -31,7 +38,7 @@ struct Inputs<'a> {
 #[derive(Default)]
 pub(super) struct Model<'a> {
     pub(super) nodes: Vec<Node>,
-    /// All brokers, at their positions in `nodes`, and then all log dirs.
+    /// All brokers, at the same indexes as in `nodes`, followed by all log directories.
     pub(super) bins: Vec<Bin<'a>>,
     pub(super) disks: Vec<Disk>,
     pub(super) topics: Vec<Spread>,
@@ -43,7 +50,7 @@ pub(super) struct Model<'a> {
     pub(super) all_goals: bool,
     /// Number of changes so far.
     pub(super) steps: usize,
-    /// True after the first copy. Then thresholds are lower.
+    /// True once the plan contains a copy, after which the lower thresholds apply.
     pub(super) eager: bool,
 }
 
@@ -53,28 +60,30 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) rack: usize,
     pub(super) running: bool,
-    /// True if a log dir is offline. See [`Fill::LastResort`](super::disks::Fill::LastResort).
+    /// True if a log directory is offline. See [`Fill::LastResort`](super::disks::Fill::LastResort).
     pub(super) degraded: bool,
-    /// True if it is leaving or cordoned. Then no reassignment may name it, even if it has the replica.
+    /// True if it is leaving or cordoned. No reassignment may then target it, even if it already has the
+    /// replica.
     pub(super) closed: bool,
-    /// Bins of its log dirs.
+    /// Bins of its log directories.
     pub(super) dirs: Range<usize>,
     pub(super) leaders: usize,
     /// Number of the broker's partitions that have no other replica. The broker must lead them.
     pub(super) singles: usize,
-    /// The movable slots, sorted by a hash of the partition. So neighbours belong to different topics.
+    /// The movable slots, sorted by a hash of the partition so that neighbors belong to different topics.
     pub(super) movable: BTreeSet<(u32, usize)>,
-    /// For each rack, the number of movable slots that must not go there. Empty unless the broker runs.
+    /// For each rack, the number of movable slots that must not move there. Empty unless the broker is
+    /// running.
     pub(super) barred: Vec<usize>,
 }
 
-/// A broker or a log dir, with its load.
+/// A broker or a log directory, with its load.
 #[derive(Default)]
 pub(super) struct Bin<'a> {
     pub(super) node: usize,
     /// True if it accepts replicas.
     pub(super) open: bool,
-    /// For a log dir: its description and its disk.
+    /// For a log directory: its description and the index of its disk.
     pub(super) dir: Option<(&'a Dir, usize)>,
     pub(super) count: usize,
     /// Bytes, and bytes per second.
@@ -103,7 +112,7 @@ pub(super) struct Part<'a> {
     /// True if nothing may change.
     pub(super) fixed: bool,
     pub(super) in_scope: bool,
-    /// True if it is [`Withheld`].
+    /// True if it is in [`Withheld`].
     pub(super) keeps_racks: bool,
     /// Number of in-sync replicas on running brokers before the first step.
     pub(super) copies: usize,
@@ -116,13 +125,13 @@ pub(super) struct Part<'a> {
 pub(super) struct Slot {
     pub(super) part: usize,
     pub(super) node: usize,
-    /// Bin of its log dir, if that is known.
+    /// Bin of its log directory, if known.
     pub(super) dir: Option<usize>,
     pub(super) movable: bool,
     pub(super) home: Home,
 }
 
-/// A replica before the first step.
+/// The location and state of a replica before the first step.
 #[derive(Clone, Copy)]
 pub(super) struct Home {
     pub(super) node: usize,

@@ -128,7 +128,8 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
         .extend(no_room.first().map(|one| Problem::NoRoom { partitions: no_room.len(), topic: name(one) }));
     problems
         .extend(offline.first().map(|one| Problem::Offline { partitions: offline.len(), topic: name(one) }));
-    // A drain does not relieve other disks, and an emptied log dir is of no concern.
+    // Full disks are not reported for a drain, which does not try to relieve them, nor for a closed log
+    // directory that has been emptied.
     for bin in model.bins.iter().filter(|bin| model.all_goals && (bin.open || bin.count > 0)) {
         if let Some((dir, _)) = bin.dir.filter(|&(dir, disk)| !dir.offline && model.disks[disk].excess() > 0)
         {

@@ -8,15 +8,15 @@ use super::{
 };
 use crate::Reason;
 
-/// True if a slot is lost, on a broker that must lose it, or in a cordoned log dir.
+/// True if a slot is lost, on a broker that is being drained, or in a cordoned log directory.
 pub(super) fn must_leave(model: &Model<'_>, slot: usize) -> bool {
     let dir = model.slots[slot].dir;
     let cordoned = dir.and_then(|dir| model.bins[dir].dir).is_some_and(|(dir, _)| dir.cordoned);
     (model.is_closed(slot) && model.part(slot).in_scope) || (model.all_goals && cordoned)
 }
 
-/// Moves all replicas that must leave. Room goes first to the lost ones of partitions with the fewest copies,
-/// and then to the largest.
+/// Moves all replicas that must leave. Free space goes first to lost replicas, beginning with the partitions
+/// that have the fewest healthy replicas, and then to the largest replicas.
 pub(super) fn evict(model: &mut Model<'_>) {
     let all = 0..model.slots.len();
     let mut slots: Vec<_> =
@@ -43,14 +43,16 @@ fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
     if model.part(slot).keeps_racks { model.others_in_rack(slot, model.rack(slot)) } else { usize::MAX }
 }
 
-/// Moves all replicas of a slot's partition off closed brokers, or none. The controller refuses a
-/// reassignment that keeps a cordoned broker. One that keeps a lost replica makes its copies, but never ends.
+/// Moves either all replicas of a slot's partition off closed brokers, or none. The controller rejects a
+/// reassignment that keeps a cordoned broker, and one that keeps a lost replica copies its data but never
+/// completes.
 fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
     let mut slots: Vec<_> = model.closed_slots(model.slots[slot].part).collect();
     let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, Fill::LastResort));
     let racks: Vec<_> = takers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
     if racks.len() < slots.len() || model.part(slot).keeps_racks {
-        // A plan for all goals leaves such moves to the one for lost replicas.
+        // The exception is replacing only some of the lost replicas, which a plan for all goals leaves to the
+        // plan for lost replicas.
         if model.all_goals || slots.iter().any(|&slot| !model.slots[slot].home.lost) {
             return;
         }
@@ -104,7 +106,8 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
     }
 }
 
-/// Moves a slot to another disk of its broker, or else to another broker. Returns false if none has room.
+/// Moves a slot to another disk of its broker, or else to another broker. Returns false if there is no space
+/// anywhere.
 fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: Fill) -> bool {
     let Slot { node, dir, .. } = model.slots[slot];
     let dirs = model.dirs_with_room(slot, node, fill).filter(|&to| model.disk(Some(to)) != model.disk(dir));

@@ -1,4 +1,4 @@
-//! Questions about single steps, and the steps themselves. Only this module changes the model.
+//! Queries about single steps, and the steps themselves. Only this module changes the model.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ impl<'a> Model<'a> {
         self.siblings(slot).iter().map(|one| one.home).find(|home| home.node == node)
     }
 
-    /// True if the slot's data must be copied to its present place.
+    /// True if the slot is not at an original location of its partition, so that its data must be copied.
     pub(super) fn is_copy(&self, slot: usize) -> bool {
         let Slot { node, dir, .. } = self.slots[slot];
         self.home(slot, node).is_none_or(|home| home.dir != dir)
@@ -40,19 +40,20 @@ impl<'a> Model<'a> {
         i8::from(!returns) - i8::from(self.is_copy(slot))
     }
 
-    /// True if a partition may change for an even load.
+    /// True if a partition may be changed to balance the load.
     pub(super) fn is_free(&self, part: usize) -> bool {
         let Part { fixed, ref slots, .. } = self.parts[part];
         !fixed && slots.clone().all(|slot| self.bins[self.slots[slot].node].open && !self.is_closed(slot))
     }
 
-    /// True if no reassignment may name a slot: its broker is closed, or its replica is lost.
+    /// True if no reassignment may keep the slot where it is, because its broker is closed or its replica is
+    /// lost.
     pub(super) fn is_closed(&self, slot: usize) -> bool {
         let Slot { node, home, .. } = &self.slots[slot];
         self.nodes[*node].closed || (home.lost && home.node == *node)
     }
 
-    /// Returns a partition's closed slots. While it has any, only its log dirs may change.
+    /// Returns a partition's closed slots. While it has any, only its log directories may change.
     pub(super) fn closed_slots(&self, part: usize) -> impl Iterator<Item = usize> {
         self.parts[part].slots.clone().filter(|&slot| self.is_closed(slot))
     }
@@ -88,14 +89,14 @@ impl<'a> Model<'a> {
         rack == own || self.others_in_rack(slot, rack) <= self.others_in_rack(slot, own)
     }
 
-    /// True if a bin has room for a slot, and its broker has no other replica of the partition.
+    /// True if a bin has space for a slot, and its broker has no other replica of the partition.
     pub(super) fn accepts(&self, slot: usize, to: usize, fill: Fill) -> bool {
         let is_there = |one: &Slot| one.node == to || (one.home.lost && one.home.node == to);
         (to >= self.nodes.len() || !self.siblings(slot).iter().any(is_there))
             && self.dirs_with_room(slot, to, fill).next().is_some()
     }
 
-    /// True if a movable slot may go to a bin for an even load.
+    /// True if a movable slot may move to a bin to balance the load.
     pub(super) fn allows(&self, slot: usize, to: usize) -> bool {
         self.keeps_racks(slot, self.nodes[self.bins[to].node].rack)
             && self.accepts(slot, to, Fill::ToMargin)
@@ -109,7 +110,8 @@ impl<'a> Model<'a> {
         from.barred[to.rack] == from.movable.len()
     }
 
-    /// Returns the slots that may move between two open bins. Each step makes the list begin elsewhere.
+    /// Returns the slots that may move between two open bins. The iteration starts at a different position
+    /// after each step.
     pub(super) fn candidates(&self, from: usize, to: usize) -> impl Iterator<Item = usize> {
         let node = self.bins[from].node;
         let movable = &self.nodes[node].movable;
@@ -137,13 +139,14 @@ impl<'a> Model<'a> {
         self.of_topic(topic, self.slots[slot].node)[0] - self.of_topic(topic, self.bins[to].node)[0]
     }
 
-    /// Returns the open log dirs of a broker.
+    /// Returns the open log directories of a broker.
     pub(super) fn open_dirs(&self, node: usize) -> Vec<usize> {
         self.nodes[node].dirs.clone().filter(|&dir| self.bins[dir].open).collect()
     }
 
-    /// Moves a slot to a bin. On a broker, it takes its former log dir, or the one with the fewest replicas.
-    /// Returns false, and changes nothing, if there is no room.
+    /// Moves a slot to a bin. If the bin is a broker, the slot goes to the partition's original log directory
+    /// there, or else to the one with the fewest replicas. Returns false, and changes nothing, if there is no
+    /// space.
     pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: Fill, reason: Reason) -> bool {
         let part = self.slots[slot].part;
         let node = self.bins[to].node;
@@ -160,7 +163,8 @@ impl<'a> Model<'a> {
         self.parts[part].reason = if was_moved { reason.min(self.parts[part].reason) } else { reason };
         let changes_broker = self.slots[slot].node != node;
         self.enter(slot, -1);
-        // A replica in an unknown log dir stays there, if the plan takes back its move.
+        // If the plan moves a replica back to its broker and its original log directory is unknown, it stays
+        // in that directory.
         let dir = (former != Some(None)).then_some(dir);
         self.slots[slot].node = node;
         self.slots[slot].dir = dir;
@@ -168,7 +172,8 @@ impl<'a> Model<'a> {
         self.steps += 1;
         self.eager = true;
         if !changes_broker && self.is_held(slot) {
-            // The order of the replicas cannot change, and the first one leads after each move.
+            // The replicas of this partition cannot be reordered, and every move ends with the election of
+            // the first one.
             if self.slots[slots.start].home.in_sync && self.nodes[self.slots[slots.start].node].running {
                 self.elect(slots.start);
             }
@@ -181,7 +186,8 @@ impl<'a> Model<'a> {
         true
     }
 
-    /// Moves a slot to a bin, and another slot from there into its place. [`Self::allows`] holds for both.
+    /// Moves a slot to a bin, and optionally the slot `back` from there into its place. The caller must
+    /// ensure that [`Self::allows`] holds for both.
     pub(super) fn swap(&mut self, slot: usize, to: usize, back: Option<usize>, reason: Reason) {
         let Slot { node, dir, .. } = self.slots[slot];
         let from = if to >= self.nodes.len() { dir.unwrap_or(node) } else { node };
@@ -215,7 +221,7 @@ impl<'a> Model<'a> {
             .for_each(|(node, slots)| node.movable = BTreeSet::from_iter(slots));
     }
 
-    /// Adds a movable slot to its place (`sign` is 1), or takes it away (-1).
+    /// Adds a movable slot to the counts of its current location (`sign` is 1), or removes it from them (-1).
     fn enter(&mut self, slot: usize, sign: isize) {
         let Slot { part, node, dir, .. } = self.slots[slot];
         self.count(slot, sign);
@@ -260,7 +266,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Counts the racks that a slot must not go to. Only racks of its partition can be among them.
+    /// Updates the counts of racks that a slot must not move to. Only racks that hold a replica of its
+    /// partition can be barred.
     fn count_barred(&mut self, slot: usize, sign: isize) {
         let Slot { node, movable, .. } = self.slots[slot];
         if !movable || !self.nodes[node].running {

@@ -1,25 +1,29 @@
-//! Even bytes and traffic, by moves and swaps that keep the numbers of replicas even.
+//! Balances bytes and traffic, using moves and swaps that keep the replica counts balanced.
 //!
-//! Each step lowers one sum: the squares of all bytes and all traffic, both as shares of their mean. So the
-//! two goals cannot undo each other's work.
+//! Every step lowers a single objective: the sum of the squares of all bins' bytes and traffic, each relative
+//! to its mean. The two goals therefore cannot undo each other's work.
 
 use super::model::Model;
 use crate::Reason;
 
-/// Difference between two bins, as a share of the mean, that starts moves. Moves end at half this value.
+/// Difference between two bins, as a fraction of the mean, that triggers moves. Moves then continue until the
+/// difference is half this value.
 const TOLERANCE: f64 = 0.25;
 /// Differences in bytes and in bytes per second that never start moves.
 const FLOOR: [f64; 2] = [32.0 * 1024.0 * 1024.0, 1e6];
-/// Lowest [`Scale::gain`] for each unit of moved weight. A step with less is not worth its bytes.
+/// Minimum [`Scale::gain`] per unit of moved weight. A step that gains less is not worth the bytes that it
+/// copies.
 const MIN_GAIN: f64 = 0.02;
-/// Share by which sizes and traffic may drift. The first copy must gain more than such a drift can cause.
+/// Fraction by which sizes and traffic are expected to drift. The first copy must gain more than such a drift
+/// can account for.
 const DRIFT: f64 = 0.04;
-/// Number of bins that one bin tries to trade with in a round. Bins that differ less must wait.
+/// Maximum number of bins that one bin tries to trade with in a round. Those that differ most are tried
+/// first.
 const PARTNERS: usize = 8;
-/// Number of light replicas that a heavy one is compared with. Heavier ones must wait.
+/// Maximum number of light replicas that a heavy one is compared with. The lightest are tried first.
 const COMPARED: usize = 32;
 
-/// Units in which bytes and traffic are comparable: their means over some bins.
+/// The mean bytes and the mean traffic of some bins. Dividing by them makes bytes and traffic comparable.
 pub(super) struct Scale([f64; 2]);
 
 /// A slot that may move to a certain bin.
@@ -31,7 +35,7 @@ pub(super) struct Offer {
     pub(super) cost: i8,
     weight: [f64; 2],
     topic: Option<usize>,
-    /// True if its move alone leaves its topic even enough.
+    /// True if moving only this slot keeps its topic sufficiently balanced.
     keeps_topic: bool,
 }
 
@@ -39,7 +43,7 @@ impl Offer {
     pub(super) const NOTHING: Self =
         Self { slot: None, cost: 0, weight: [0.0; 2], topic: None, keeps_topic: true };
 
-    /// True if a swap of both crowds no topic.
+    /// True if swapping the two offers does not unbalance any topic.
     pub(super) fn suits(&self, other: &Self) -> bool {
         self.topic == other.topic || (self.keeps_topic && other.keeps_topic)
     }
@@ -81,7 +85,7 @@ impl Scale {
     }
 }
 
-/// True if a swap for another goal gives no reason for further swaps.
+/// True if a swap that is made for another goal does not trigger further swaps for bytes or traffic.
 pub(super) fn is_harmless(model: &Model<'_>, gap: [f64; 2], out: &Offer, back: &Offer) -> bool {
     let (gain, moved) = Scale::gain(gap, out, back);
     let after = [0, 1].map(|kind| gap[kind] - 2.0 * (out.weight[kind] - back.weight[kind]));
@@ -95,12 +99,12 @@ fn drift(model: &Model<'_>, gap: [f64; 2]) -> f64 {
     if model.eager { 0.0 } else { DRIFT * (1.0 + gap[0].abs() + gap[1].abs()) }
 }
 
-/// Evens bytes and traffic of brokers.
+/// Balances bytes and traffic across brokers.
 pub(super) fn even_brokers(model: &mut Model<'_>) {
     even(model, &model.open.clone());
 }
 
-/// Evens bytes and traffic of the log dirs of each broker.
+/// Balances bytes and traffic across the log directories of each broker.
 pub(super) fn even_dirs(model: &mut Model<'_>) {
     for node in model.open.clone() {
         even(model, &model.open_dirs(node));
@@ -111,7 +115,7 @@ pub(super) fn even_dirs(model: &mut Model<'_>) {
 fn even(model: &mut Model<'_>, bins: &[usize]) {
     let scale = Scale::of(model, bins);
     let mut busy = bins.to_vec();
-    // Rounding errors of absurd sizes must not make the loop endless.
+    // The loop is bounded, because rounding errors with absurd sizes could otherwise make it endless.
     for _ in 0..model.slots.len() {
         let load =
             |bin: usize| (0..2).map(|kind| model.bins[bin].weight[kind] / scale.0[kind]).fold(0.0, f64::max);
@@ -126,7 +130,8 @@ fn even(model: &mut Model<'_>, bins: &[usize]) {
     }
 }
 
-/// Returns the larger part of a gap and its goal, if it is beyond the tolerance.
+/// Returns the larger component of a gap, bytes or traffic, with the matching reason, if it exceeds the
+/// tolerance.
 fn excess(model: &Model<'_>, [bytes, traffic]: [f64; 2]) -> Option<(f64, Reason)> {
     let larger = if bytes >= traffic { (bytes, Reason::Bytes) } else { (traffic, Reason::Traffic) };
     (larger.0 > if model.eager { TOLERANCE / 2.0 } else { TOLERANCE }).then_some(larger)
@@ -148,7 +153,8 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
             (gain > min_gain * moved).then_some((gain, at))
         });
         let Some((_, at)) = worthy.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
-        // Earlier swaps have changed the room and the topics.
+        // The offers are checked again, because earlier swaps have changed the free space and the topics'
+        // counts.
         let renew = |offer: Offer, to| match offer.slot {
             Some(slot) => model.allows(slot, to).then(|| scale.offer(model, slot, to)),
             None => Some(offer),

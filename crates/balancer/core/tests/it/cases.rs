@@ -117,7 +117,7 @@ fn names_the_problem_when_replicas_cannot_leave() {
     add_topic(&mut cluster, 3, 3, 0, || (MIB, 0));
     cluster.topics[0].partitions[0].leader = -1;
     let texts: Vec<_> = plan(&cluster, &leaving(2)).problems.iter().map(Problem::to_string).collect();
-    let too_few = "2 partitions cannot move, for example of topic topic00000. The replication factor is 3, \
+    let too_few = "2 partitions cannot move, for example in topic topic00000. The replication factor is 3, \
                    but only 2 of the brokers can take replicas. Add a broker, or lower the factor with \
              ottla cluster set-replication-factor.";
     let offline = "A partition of topic topic00000 cannot move. There is no leader to copy from. Start a \

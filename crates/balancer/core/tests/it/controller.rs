@@ -5,7 +5,7 @@ use ottla_balancer_core::{
 };
 use ottla_types::{NodeId, TopicPartition};
 
-/// The true state. A broker's id is its position.
+/// The true state of the cluster. A broker's id equals its index.
 #[derive(Default)]
 pub(crate) struct Controller {
     pub(crate) cluster: Cluster,
@@ -103,7 +103,7 @@ impl Controller {
         settle(partition);
     }
 
-    /// Lets all replicas of a partition on running brokers catch up, also those in new log dirs.
+    /// Lets all replicas of a partition on running brokers catch up, including those in new log directories.
     pub(crate) fn catch_up(&mut self, name: &TopicPartition) {
         let brokers = self.cluster.brokers.clone();
         let works = |replica: &&mut Replica| {
@@ -119,14 +119,14 @@ impl Controller {
         settle(partition);
     }
 
-    /// Takes a replica out of the in-sync set, if the broker has one.
+    /// Removes a broker's replica from the ISR, if the broker has one.
     pub(crate) fn fall_behind(&mut self, name: &TopicPartition, id: NodeId) {
         let partition = self.partition(name);
         partition.replicas.iter_mut().filter(|one| one.broker == id).for_each(|one| one.in_sync = false);
         settle(partition);
     }
 
-    /// Takes a log dir offline, with its replicas.
+    /// Takes a log directory offline, with its replicas.
     pub(crate) fn fail_dir(&mut self, id: NodeId, dir: usize) {
         self.cluster.brokers[id as usize].dirs[dir].offline = true;
         for name in self.names() {

@@ -1,4 +1,4 @@
-//! Plans for lost replicas, and plans that give up racks.
+//! Plans for lost replicas, and plans that reduce rack diversity.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Input that contradicts itself.
+//! Tests the planner with inconsistent and extreme input.
 
 use ottla_balancer_core::plan;
 

@@ -43,7 +43,7 @@ pub(crate) fn topic_spreads(cluster: &Cluster) -> impl Iterator<Item = u64> {
     cluster.topics.iter().map(move |topic| spread(&replicas(&alone(topic))))
 }
 
-/// Returns the bytes by which a log dir is above its limit.
+/// Returns the bytes by which a log directory is above its limit.
 pub(crate) fn above_limit(dir: &Dir, goals: &Goals) -> i64 {
     let limit = dir.total_bytes * u64::from(goals.disk_limit_percent) / 100;
     dir.total_bytes.wrapping_sub(dir.free_bytes) as i64 - limit as i64
@@ -67,11 +67,12 @@ pub(crate) fn best_sets(cluster: &Cluster, goals: &Goals, factor: usize) -> Vec<
     sets
 }
 
-/// Edges with a capacity of 1, as start, end and cost. A used edge is turned around.
+/// A flow network whose edges have a capacity of 1, each as start, end and cost. A used edge is reversed.
 struct Network(Vec<(usize, usize, i64)>);
 
 impl Network {
-    /// Sends one unit on the cheapest path to vertex 0, by Bellman and Ford. Returns the cost.
+    /// Sends one unit along the cheapest path to vertex 0, which is found with Bellman-Ford. Returns the
+    /// cost.
     fn send(&mut self, start: usize, vertices: usize) -> i64 {
         let mut best = vec![None; vertices];
         best[start] = Some((0, 0));

@@ -186,7 +186,8 @@ fn evens_counts_with_few_copies_when_a_broker_joins() {
         let singles = oracle::sums(&after, |one, _| u64::from(one.replicas.len() == 1));
         let racks_forbid = racks > 0 && singles.iter().max() == leaders(&after).iter().max();
         assert!(racks_forbid || spread(&leaders(&after)) <= 1, "{}", layout(&after));
-        // The bound ignores log dirs. It also ignores leaders, which need copies only with mixed factors.
+        // The bound ignores log directories. It also ignores leader balancing, which needs copies only if
+        // replication factors are mixed.
         let bounded = planned.moves.iter().filter(|one| !mixed || one.reason != Reason::Leaders);
         let moved: usize = bounded.map(|one| one.to.iter().filter(|id| !one.from.contains(id)).count()).sum();
         // With racks, the fewest copies can leave a topic crowded. Then only the total below is checked.

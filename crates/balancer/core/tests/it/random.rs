@@ -48,7 +48,7 @@ pub(crate) fn tighten_disks(dice: &mut Dice, cluster: &mut Cluster) {
     }
 }
 
-/// Returns a cluster with faults, cordons and running moves, and goals for it.
+/// Returns a cluster with failures, cordons and running moves, and goals for it.
 pub(crate) fn troubled(dice: &mut Dice, tight: bool) -> (Cluster, Goals) {
     let racks = dice.below(5);
     let mut cluster = healthy(dice, racks, unequal);

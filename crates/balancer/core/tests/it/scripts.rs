@@ -41,7 +41,7 @@ struct Script {
     goals: Goals,
     /// Moves for the next `begin`.
     moves: Vec<Move>,
-    /// The survey of the last step.
+    /// The cluster snapshot of the last step.
     survey: Cluster,
     now: Millis,
 }
@@ -95,7 +95,7 @@ impl Script {
     fn build(&mut self, name: &str, words: &[&str], number: Number<'_>) -> Outcome<bool> {
         let cluster = &mut self.controller.cluster;
         match (name, words) {
-            // brokers <count> [dirs=1]: adds so many
+            // brokers <count> [dirs=1]: adds this many brokers
             ("brokers", [count]) => {
                 let dirs = number("dirs", 1)? as usize;
                 for _ in 0..count.parse()? {
@@ -113,7 +113,8 @@ impl Script {
                 let traffic = number("traffic", 0)?;
                 let brokers = cluster.brokers.clone();
                 add_placed(cluster, placed.iter().map(|ids| (parse_ids(ids), bytes, traffic)));
-                // Only surveys subtract the bytes of replicas.
+                // The free bytes are restored, because the model subtracts the bytes of replicas only when it
+                // takes a snapshot.
                 cluster.brokers = brokers;
                 let topic = cluster.topics.last_mut().ok_or("no topic")?;
                 topic.name = (*name).into();
@@ -147,7 +148,7 @@ impl Script {
         Ok(true)
     }
 
-    /// Lets brokers or an operator act. False for another command.
+    /// Runs a command that simulates a broker or an operator. Returns false for other commands.
     fn disturb(&mut self, name: &str, words: &[&str]) -> Outcome<bool> {
         let controller = &mut self.controller;
         let mut set = |resource, key, value: &str| {
@@ -162,7 +163,7 @@ impl Script {
             ("reassign", [name, ids]) => controller.reassign(&parse_name(name)?, &parse_ids(ids)),
             ("cancel", [name]) => controller.cancel(&parse_name(name)?),
             ("fail", [id, dir]) => controller.fail_dir(id.parse()?, dir.parse()?),
-            // The dir fails, and the metadata does not show it.
+            // The directory fails, but the metadata does not show it.
             ("offline", [id]) => controller.cluster.brokers[id.parse::<usize>()?].dirs[0].offline = true,
             ("unregister", [id]) => controller.cluster.brokers[id.parse::<usize>()?].rack = None,
             ("mend", [id, dir]) => {
@@ -182,7 +183,7 @@ impl Script {
         Ok(true)
     }
 
-    /// Tells the balancer something.
+    /// Runs a command that controls the balancer.
     fn control(&mut self, name: &str, words: &[&str], number: Number<'_>) -> Outcome<()> {
         match (name, words) {
             // move <partition> <brokers> [<broker> <path of a log dir>]
@@ -222,8 +223,8 @@ impl Script {
     }
 
     /// Runs `step|tick [stale] [lost|unanswered] [after=<seconds>]`. A tick is a step of the continuous
-    /// balancer. A stale step repeats the last survey. Requests that are lost or unanswered fail, but the
-    /// latter take effect.
+    /// balancer. A stale step reuses the last snapshot. Both lost and unanswered requests are reported as
+    /// failed, but unanswered ones take effect.
     fn step(&mut self, is_tick: bool, words: &[&str], number: Number<'_>) -> Outcome<Vec<String>> {
         if let Some(word) = words.iter().find(|word| !["stale", "lost", "unanswered"].contains(word)) {
             return Err(format!("unknown word: {word}").into());

@@ -37,7 +37,8 @@ pub(crate) fn broker(id: i32, rack: Option<i32>, dirs: usize) -> Broker {
     Broker { id, rack, running: true, dirs: (0..dirs).map(dir).collect(), ..Broker::default() }
 }
 
-/// Adds a topic. Each partition is its brokers, its bytes and its traffic. Brokers' ids are their positions.
+/// Adds a topic. Each partition is given as its brokers, its bytes and its traffic. A broker's id must equal
+/// its index.
 pub(crate) fn add_placed(cluster: &mut Cluster, placed: impl IntoIterator<Item = (Vec<i32>, u64, u64)>) {
     let number = cluster.topics.len();
     let mut partitions = Vec::new();

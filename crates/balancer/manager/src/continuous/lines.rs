@@ -27,15 +27,15 @@ impl Lines {
     pub(super) fn report(&mut self, report: &Report) {
         for id in report.given_up.difference(&self.given_up) {
             warn!(
-                "Broker {id} has been down for ottla.balance.broker.timeout.ms. The balancer makes its \
-                 replicas again on other brokers"
+                "Broker {id} has been down for ottla.balance.broker.timeout.ms. The balancer recreates its \
+                 replicas on other brokers"
             );
         }
         self.given_up.clone_from(&report.given_up);
         for id in report.failed_dirs.difference(&self.failed_dirs) {
             warn!(
                 "A log directory of broker {id} has been offline for ottla.balance.broker.timeout.ms. The \
-                 balancer makes its replicas again on other brokers"
+                 balancer recreates its replicas on other brokers"
             );
         }
         self.failed_dirs.clone_from(&report.failed_dirs);
@@ -64,7 +64,7 @@ impl Lines {
             Some(End::Done) => info!("The balancer has finished its moves"),
             Some(End::Outdated) => info!("The balancer drops its plan, because the cluster has changed"),
             Some(End::Cancelled) => warn!(
-                "Another tool has cancelled a move. The balancer rests for 60 intervals. Set \
+                "Another tool has cancelled a move. The balancer pauses for 60 intervals. Set \
                  ottla.balance.enable=false to stop it"
             ),
             Some(End::Stopped) => info!("The balancer has stopped, because ottla.balance.enable is off"),
@@ -72,7 +72,9 @@ impl Lines {
         }
         if let Some(plan) = &report.begun {
             if let Some(racks) = &plan.fewer_racks {
-                warn!("The balancer gives up racks, as ottla.balance.allow.fewer.racks allows. {racks}");
+                warn!(
+                    "The balancer reduces rack diversity, as ottla.balance.allow.fewer.racks allows. {racks}"
+                );
             }
             info!(
                 "The balancer begins {} moves with {} bytes ({})",
@@ -92,8 +94,8 @@ impl Lines {
     pub(super) fn stored(&mut self, outcome: Result<(), String>) {
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_unstored, outcome.is_err()), outcome) {
             warn!(
-                "The balancer cannot store the outages: {error}. It tries again. Until then, the \
-                 timeout of a dead broker begins anew when another broker takes over"
+                "The balancer cannot store the start times of outages: {error}. Until a retry succeeds, the \
+                 timeout for a dead broker restarts if another broker takes over the balancer"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Asks each broker for its log dirs and its limits of replication.
+//! Queries each broker for its log directories and its replication throttle rates.
 
 use ottla_balancer_core::{Broker, Dir, Rates, Topic};
 use ottla_client::{Client, Config, ConfigScope, Error, Failure as _, Node, Resource, To};
@@ -11,7 +11,7 @@ use crate::CALL_TIMEOUT;
 const OF_BROKER: i8 = 2;
 const OF_ALL_BROKERS: i8 = 3;
 
-/// Returns a broker, and the logs in each of its dirs.
+/// Returns a broker, and the logs in each of its directories.
 pub(super) async fn ask(client: &Client, node: &Node) -> Result<(Broker, Vec<DescribeLogDirsResult>), Error> {
     let down = Broker { id: node.id, rack: node.rack.clone(), ..Broker::default() };
     if node.fenced {
@@ -27,7 +27,8 @@ pub(super) async fn ask(client: &Client, node: &Node) -> Result<(Broker, Vec<Des
 }
 
 async fn describe(client: &Client, id: NodeId) -> Result<(Rates, Vec<DescribeLogDirsResult>), Error> {
-    // The other calls would try a dead broker again and again.
+    // Probe the broker with a single attempt first, because the other calls would keep retrying a dead
+    // broker.
     let probe = |version| match version {
         0..3 => ApiVersionsRequest::default(),
         _ => ApiVersionsRequest::default()
@@ -49,7 +50,8 @@ fn rate(config: &Config, key: &str) -> Option<u64> {
     let rate: u64 = entry.value.as_deref()?.parse().ok()?;
     match entry.config_source {
         OF_BROKER => Some(rate),
-        // Only an operator sets this rate. The rounded rate never has the balancer's mark.
+        // Only an operator sets a cluster-wide rate. It is rounded so that it can never be mistaken for one
+        // with the balancer's mark.
         OF_ALL_BROKERS => Some(rate - rate % 1000),
         _ => None,
     }
@@ -65,7 +67,8 @@ fn dir(described: &DescribeLogDirsResult) -> Dir {
     }
 }
 
-/// Gives the replicas of a broker their dirs and sizes. Returns the names of the topics that are unknown.
+/// Fills in the directories and sizes of a broker's replicas. Returns the names of the topics that have logs
+/// on the broker but are not in `topics`.
 pub(super) fn add_logs(topics: &mut [Topic], broker: NodeId, dirs: &[DescribeLogDirsResult]) -> Vec<String> {
     let mut unknown = Vec::new();
     for (dir, logs) in dirs.iter().enumerate().flat_map(|(at, dir)| dir.topics.iter().map(move |it| (at, it)))

@@ -1,4 +1,4 @@
-//! Tests of the keeper. Clocks are given by their error in days.
+//! Tests of `Keeper`. Each clock is specified by its error in days.
 
 use super::*;
 use crate::Reading;
@@ -24,7 +24,7 @@ fn confirmed() -> Keeper {
     after(Keeper::default(), 0, &round(&[0], 0))
 }
 
-/// Returns the errors of the time for timestamps and of the time for deletions.
+/// Returns the error in days of the time used for timestamps, and of the time used for deletions.
 fn errors(keeper: Keeper, own: i64) -> [i64; 2] {
     let machine = clock(own).at(NOW);
     [keeper.wall(NOW, machine), keeper.earliest(NOW, machine)].map(|at| at.since(clock(0).at(NOW)) / DAY_MS)

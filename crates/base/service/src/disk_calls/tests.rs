@@ -1,4 +1,5 @@
-//! A disk call here waits until another task has run. Without a rescue, that task waits for the call.
+//! In these tests, a disk call blocks until another task has run. That task is stuck behind the call unless
+//! it is moved to another worker.
 
 use std::{
     io::Write,
@@ -14,7 +15,8 @@ use crate::{spawn_job, spawn_job_on, watch_workers, yield_now};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A process watches only one runtime. The lock keeps other tests from waking its workers.
+/// Shared by all tests, because a process can watch only one runtime. The lock keeps other tests from waking
+/// its workers.
 static RUNTIME: LazyLock<Mutex<Runtime>> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("a runtime");
@@ -22,12 +24,13 @@ static RUNTIME: LazyLock<Mutex<Runtime>> = LazyLock::new(|| {
     Mutex::new(runtime)
 });
 
-/// Lets both workers fall asleep. If they are late, a test only shows less.
+/// Gives both workers time to park. If they take longer, the test still passes, but proves less.
 fn settle() {
     std::thread::sleep(Duration::from_millis(100));
 }
 
-/// Runs a task that reads a byte and then does `work`. So only the worker that watches the sockets wakes up.
+/// Spawns a task that reads a byte from a socket and then does `work`, so that only the worker that polls the
+/// sockets wakes up.
 fn after_a_byte(
     runtime: &Runtime,
     work: impl Future<Output = ()> + Send + 'static,

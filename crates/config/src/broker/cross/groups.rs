@@ -1,4 +1,4 @@
-//! Checks the keys of consumer, Streams and share groups.
+//! Validates the settings of consumer, Streams and share groups.
 
 use crate::{
     groups::{
@@ -40,7 +40,8 @@ pub(super) fn check(layers: &Layers, rules: &mut Vec<Rule>) {
     deliveries(layers, rules);
 }
 
-/// Checks the keys for the deliveries of share groups. Kafka's messages name the larger key first.
+/// Checks the limits on record delivery in share groups. As in Kafka, the message names the setting that must
+/// be larger first.
 fn deliveries(layers: &Layers, rules: &mut Vec<Rule>) {
     let mut at_least = |high: &str, low: &str| {
         let high = key("share", high).name;
@@ -56,7 +57,7 @@ fn deliveries(layers: &Layers, rules: &mut Vec<Rule>) {
     at_least("max.share.sessions", "max.size");
 }
 
-/// Returns the rule that `key` breaks. `than` is `greater` or `less`.
+/// Returns the error that `key` must be `than` (`greater` or `less`) than or equal to `limit`.
 fn out_of_order(layers: &Layers, key: &'static str, than: &str, limit: &str) -> Rule {
     let remedy = format!("change one of them: they are {} and {}", layers.number(key), layers.number(limit));
     Rule::new(key, format!("{key} must be {than} than or equal to {limit}"), remedy)
@@ -66,7 +67,8 @@ fn key(kind: &str, name: &str) -> &'static Key {
     table::find(Scope::Broker, &format!("group.{kind}.{name}")).expect("a broker key")
 }
 
-/// Checks that the limits of a setting are in order, and that the broker's value is between them.
+/// Checks that the minimum of a setting does not exceed its maximum, and that the broker's value is between
+/// them.
 fn limits(layers: &Layers, kind: &str, name: &str) -> Option<Rule> {
     let value = key(kind, name).name;
     let min = limit_key(kind, "min", name);
@@ -81,7 +83,7 @@ fn limits(layers: &Layers, kind: &str, name: &str) -> Option<Rule> {
     }
 }
 
-/// Refuses assignors that are not Kafka's own. Ignoring one would move partitions against its rules.
+/// Refuses custom assignors. Silently ignoring one would assign partitions in a way that violates its rules.
 fn assignors(layers: &Layers, key: &'static str, rules: &mut Vec<Rule>) {
     let mut names = Vec::new();
     for text in layers.list(key) {

@@ -1,4 +1,4 @@
-//! Rules for `listeners`, `advertised.listeners` and the listeners of controllers.
+//! Validates `listeners`, `advertised.listeners` and the controller listeners.
 
 use core::net::Ipv4Addr;
 
@@ -10,8 +10,8 @@ use crate::{
 };
 
 pub(super) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule>) {
-    // Malformed listeners are missing in `config`. Further checks would only report consequences of the first
-    // error.
+    // Malformed listeners are left out of `config`, so if there are any, some checks are skipped because they
+    // would only report follow-on errors.
     let is_whole = !rules.iter().any(|rule| {
         matches!(rule.key, "listeners" | "advertised.listeners" | "listener.security.protocol.map")
     });
@@ -62,7 +62,8 @@ fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     }
 }
 
-/// Checks that a controller serves each of `controller.listener.names`. Another rule fails if it serves none.
+/// Checks that a controller listens on each of `controller.listener.names`. If it listens on none of them,
+/// `controller_listeners` reports that instead.
 fn controller_names_are_served(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     let listeners = &config.listeners;
     let is_served = |name: &&String| listeners.listeners.iter().any(|it| it.endpoint.name == **name);
@@ -140,7 +141,7 @@ fn shared_port(hosts: &[&str], port: u16, shown: &str) -> Option<String> {
     }
 }
 
-/// Checks `advertised.listeners`. Like Kafka, checks them on controllers, too.
+/// Checks `advertised.listeners`, also on controllers, as Kafka does.
 fn advertised(config: &BrokerConfig, rules: &mut Vec<Rule>) {
     let advertised = &config.listeners.advertised;
     for (index, endpoint) in advertised.iter().enumerate() {

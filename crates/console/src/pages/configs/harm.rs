@@ -1,23 +1,23 @@
-//! The rules that tell whether a new value of a setting can destroy records or their order.
+//! Rules that determine whether changing a setting can lose records or break their order.
 
-/// A bad effect of a new value.
+/// A destructive or risky effect of a new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Harm {
     /// Records are deleted at this age in milliseconds.
     Age(u64),
-    /// Each partition is cut to about this many bytes.
+    /// Each partition is trimmed to about this many bytes.
     Size(u64),
-    /// The present limits of age and size begin to apply.
+    /// The existing retention limits for age and size start to apply.
     Retention,
     /// Only the newest record of each key stays.
     Compaction,
     /// The records in the bucket are deleted.
     Untiering,
-    /// A risk for later records, as a sentence.
+    /// A risk for future records, described in a sentence.
     Risk(&'static str),
 }
 
-/// Keys whose lower values bring a risk.
+/// Settings that are risky to lower, each with its warning.
 const RISKY_IF_LOWER: [(&str, &str); 7] = [
     (
         "min.insync.replicas",
@@ -35,15 +35,15 @@ const RISKY_IF_LOWER: [(&str, &str); 7] = [
     ),
     (
         "ottla.remote.delete.grace.ms",
-        "The bucket loses deleted topics earlier. They can then no longer be brought back.",
+        "Deleted topics are removed from the bucket earlier, and can then no longer be restored.",
     ),
     (
         "share.delivery.count.limit",
-        "The queue gives up a record after fewer attempts, also a record that is waiting now.",
+        "The queue gives up on a record after fewer attempts, including records that are waiting now.",
     ),
 ];
 
-/// Keys with the one value that brings a risk.
+/// Settings with one risky value, each with that value and its warning.
 const RISKY_VALUES: [(&str, &str, &str); 6] = [
     (
         "unclean.leader.election.enable",
@@ -64,7 +64,7 @@ const RISKY_VALUES: [(&str, &str, &str); 6] = [
     (
         "errors.deadletterqueue.topic.name",
         "",
-        "The queue drops failed records without a dead letter, also those that wait for one now.",
+        "The queue drops failed records without a dead letter, including those that wait for one now.",
     ),
     (
         "errors.deadletterqueue.copy.record.enable",
@@ -73,8 +73,9 @@ const RISKY_VALUES: [(&str, &str, &str); 6] = [
     ),
 ];
 
-/// Returns the harms of a change. `key` is the topic's key if the setting has one. Without `old`, any earlier
-/// value is possible.
+/// Returns the harmful effects of changing a setting from `old` to `new`. For a broker setting with a topic
+/// equivalent, `key` is the name of the topic setting. If `old` is `None`, any previous value is assumed
+/// possible.
 pub(super) fn of(key: &str, old: Option<&str>, new: &str) -> Vec<Harm> {
     // A negative number means that there is no limit.
     let limit = |text: &str| u64::try_from(text.parse::<i64>().ok()?).ok();

@@ -1,4 +1,4 @@
-//! Measures the harm of a new value in the topics that it applies to.
+//! Estimates how much data a changed setting would delete in the topics that it applies to.
 
 use maud::{Markup, html};
 use ottla_client::{Config, ConfigScope, Resource, Topic};
@@ -14,7 +14,8 @@ use crate::{
     request::{Request, Result},
 };
 
-/// Number of partitions above which the records are not counted, because each input renews the preview.
+/// Number of partitions above which records are not counted, because the preview is recomputed after each
+/// input.
 const MAX_PARTITIONS: usize = 2000;
 
 /// Describes the harms of a change of `key` in `resource`.
@@ -50,13 +51,13 @@ async fn measure(request: &Request, resource: &Resource, key: &str, harm: Harm) 
     if matches!(harm, Harm::Age(_) | Harm::Size(_)) {
         topics.retain(|(_, config)| config.value("cleanup.policy").is_none_or(|it| it.contains("delete")));
         if topics.is_empty() && resource.kind == ConfigScope::Topic {
-            return Ok("That begins when the topic has delete in its cleanup.policy.".into());
+            return Ok("This takes effect once the topic has delete in its cleanup.policy.".into());
         }
     }
     let mut sentences = Vec::new();
     if resource.kind != ConfigScope::Topic {
         sentences.push(
-            "This applies to all topics without an own value, also to those that you may not see.".into(),
+            "This applies to all topics that do not override it, including those you may not see.".into(),
         );
         if topics.is_empty() {
             return Ok(sentences.join(" "));
@@ -84,12 +85,12 @@ async fn measure(request: &Request, resource: &Resource, key: &str, harm: Harm) 
                 sentences.push(by_size(request, topic, bytes).await?);
             }
         }
-        _ => sentences.push(format!("This concerns {}.", contents.records())),
+        _ => sentences.push(format!("This affects {}.", contents.records())),
     }
     Ok(sentences.join(" "))
 }
 
-/// Returns the topic itself, or the topics that take this key from the brokers.
+/// Returns the topic itself or, for a broker setting, the topics that inherit it.
 async fn affected(request: &Request, resource: &Resource, key: &str) -> Result<Vec<(Topic, Config)>> {
     let client = request.client();
     let is_topic = resource.kind == ConfigScope::Topic;
@@ -98,7 +99,7 @@ async fn affected(request: &Request, resource: &Resource, key: &str) -> Result<V
     let resources: Vec<_> = topics.iter().map(|it| Resource::new(ConfigScope::Topic, &it.name)).collect();
     let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
     let configs = client.describe_configs(&resources, Some(&keys), false).await?;
-    // A topic whose settings are hidden from the user may be affected.
+    // A topic whose settings are hidden from the user may be affected, so it is kept.
     let all = topics.into_iter().zip(configs.into_iter().map(std::result::Result::unwrap_or_default));
     let has_own = |config: &Config| {
         config

@@ -1,4 +1,4 @@
-//! Members and offsets of a group, in one form for all four types.
+//! Collects the members and offsets of a group, in a form common to all four group types.
 
 use std::ops::Range;
 
@@ -26,15 +26,15 @@ pub(crate) struct Position {
     pub leader: NodeId,
     /// The first record that the group has not finished. `None` before its first commit.
     pub next: Option<i64>,
-    /// The offsets of the partition. `None` if its leader does not answer.
+    /// The offset range of the partition. `None` if its leader does not respond.
     pub offsets: Option<Range<i64>>,
     pub lag: Option<i64>,
-    /// The offset of the record that waits for the group.
+    /// The offset of the next record that the group has to process.
     pub waiting: Option<i64>,
     pub age: Age,
 }
 
-/// A group.
+/// Everything that the pages show about one group.
 pub(crate) struct Facts {
     pub listed: GroupLag,
     pub judged: Group,
@@ -49,12 +49,13 @@ impl Facts {
         Self::gather_with(client, id, 0).await
     }
 
-    /// Also asks for further parts of the reports.
+    /// Like [`gather`](Self::gather), but also requests the report sections in `parts`.
     pub(super) async fn gather_with(client: &Client, id: &str, parts: i32) -> Result<Self> {
         let (nodes, facts) = ottla_gatherer::gather(client, ottla_gatherer::GROUPS | parts, Some(id)).await?;
         let groups = Groups::of(&facts);
         let Some(listed) = groups.listed().next() else {
-            // This request tells whether the user may see the group, and whether its coordinator runs.
+            // This request fails with the right error if the user may not see the group, or if its
+            // coordinator is down.
             client.committed(id).await?;
             let mut running = nodes.iter().filter(|node| !node.fenced);
             if running.any(|node| facts.reports.get(&node.id).is_none_or(|report| report.lacks_groups)) {
@@ -146,7 +147,7 @@ async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>> {
         }),
     };
     match found {
-        // Workers of Connect, for example, have no partitions.
+        // Some groups have no partition assignments, such as those of Kafka Connect workers.
         Err(Error::NoConsumerGroup { .. } | Error::NoTopology { .. }) => Ok(Vec::new()),
         found => Ok(found?),
     }

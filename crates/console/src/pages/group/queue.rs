@@ -10,7 +10,7 @@ use crate::{
     request::Request,
 };
 
-/// Returns the figures of a queue, its blocking key and its dead letters.
+/// Returns the record counts of a share group, its blocking key, and a link to its dead letters.
 pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
     let loaded = facts.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
     let queues: Vec<&Queue> = loaded.collect();
@@ -34,7 +34,8 @@ pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
     }
 }
 
-/// Names the key for which most records wait. `None` without one, or if the user may not read it.
+/// Describes the key that holds back the most records, preferring keys whose record has failed. Returns
+/// `None` if there is none, or if the user may not read it.
 async fn blocking_key(request: &Request, facts: &Facts, queues: &[&Queue]) -> Option<Markup> {
     let blocked = queues.iter().filter_map(|queue| Some((queue, queue.blocking_key?)));
     let (queue, head) = blocked.max_by_key(|(_, head)| (head.has_failed, head.waiting))?;

@@ -1,4 +1,4 @@
-//! Writes a key or a value with a schema of the registry.
+//! Encodes the key or value of a new record with a schema from the registry.
 
 use maud::{Markup, html};
 use ottla_records::RecordView;
@@ -12,7 +12,7 @@ use crate::{
     request::{PageError, Request, Result},
 };
 
-/// Maximum number of characters of an input that chooses a schema. The rest is cut.
+/// Maximum number of characters of an input that selects a schema. Longer input is truncated.
 const MAX_INPUT: usize = 4096;
 
 /// The inputs that choose the schema of a key or value. An empty subject stands for plain text.
@@ -24,17 +24,17 @@ pub(super) struct Choice {
     is_in_header: bool,
 }
 
-/// The first values of the form for a key or value.
+/// The initial form values for a key or value.
 #[derive(Default)]
 pub(super) struct First {
-    /// The decoded part of the original record.
+    /// The key or value of the original record, as JSON.
     pub json: Option<String>,
     id: Option<SchemaId>,
     choice: Choice,
 }
 
 impl First {
-    /// Takes a part of the original record, if it is decoded and fits the form.
+    /// Takes the key or value of the original record, if it can be decoded and fits into the form.
     pub(super) fn of(decoder: Option<&Decoder<'_>>, part: Part, record: &RecordView<'_>) -> Option<Self> {
         let data = part.envelope(record)?;
         let decoded = decoder?.decode(part, &data).ok()?;
@@ -44,7 +44,8 @@ impl First {
         (json.len() <= MAX_EDITED).then_some(Self { json: Some(json), id: Some(data.id), choice })
     }
 
-    /// Adds the version of the original record, or else the usual subject of a new record, if it exists.
+    /// Preselects the subject and version of the original record's schema or, for a new record, the topic's
+    /// default subject if it exists.
     pub(super) async fn complete(&mut self, request: &Request, registry: &Registry<'_>, part: Part) {
         let usual = part.subject(request.text("topic"));
         if let Some(id) = self.id {
@@ -95,7 +96,8 @@ impl First {
         }
     }
 
-    /// Replaces the typed JSON of a part with its bytes. An unchanged part keeps the `original` ones.
+    /// Replaces the entered JSON of a key or value with its encoded bytes. If the user has changed nothing,
+    /// the `original` bytes are kept.
     pub(super) async fn encode(
         &self,
         request: &Request,
@@ -109,7 +111,8 @@ impl First {
         if request.given(part.name()).is_none() {
             return Ok(());
         }
-        // A conversion to JSON and back loses the fields that a Protobuf schema does not know.
+        // Keep the original bytes, because a round trip through JSON loses the fields that a Protobuf schema
+        // does not know.
         if self.json.is_some()
             && typed.as_deref() == self.json.as_deref().map(str::as_bytes)
             && choice == self.choice
@@ -117,7 +120,8 @@ impl First {
             *typed = original;
             return Ok(());
         }
-        // A header wins over a prefix, so the header of the original record must not stay.
+        // A schema id in a header takes precedence over one in the prefix, so the original record's header
+        // must be removed.
         if self.json.is_some() || !choice.subject.is_empty() {
             record.headers.retain(|(name, _)| name != part.header());
         }
@@ -153,7 +157,7 @@ impl Choice {
         })
     }
 
-    /// Returns the bytes that name the schema, and the payload.
+    /// Returns the bytes that identify the schema, and the encoded payload.
     async fn encode(&self, registry: &Registry<'_>, json: &str) -> Result<(Vec<u8>, Vec<u8>)> {
         let number = match self.version.trim() {
             "" | "latest" => None,
@@ -164,7 +168,7 @@ impl Choice {
             true => version.at.guid.as_deref().and_then(parse_guid),
             false => Some(SchemaId::Id(version.at.id)),
         };
-        let id = id.ok_or_else(|| PageError::invalid("This registry has no GUIDs. Use no header."))?;
+        let id = id.ok_or_else(|| PageError::invalid("This registry has no GUIDs. Uncheck the header box."))?;
         let encoded = registry.parse(&version).await?.encode(self.message.trim(), json);
         let (indexes, payload) = encoded.map_err(|why| PageError::invalid(why.0))?;
         Ok((head(id, &indexes), payload))

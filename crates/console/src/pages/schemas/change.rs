@@ -1,4 +1,4 @@
-//! Tries a schema against its subject, and then registers it.
+//! Checks a schema for compatibility with its subject, and then registers it.
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
@@ -31,7 +31,7 @@ struct Form {
 impl Form {
     fn sent(request: &Request) -> Result<Self> {
         let others = ["subject", "format", "references"].map(|name| request.text(name).len());
-        // Browsers send each line break as two characters.
+        // Browsers send each line break as CRLF.
         let text = request.text("schema").replace("\r\n", "\n");
         if text.len() > MAX_TEXT || others.iter().any(|bytes| *bytes > MAX_INPUT) {
             return Err(too_long());
@@ -88,7 +88,7 @@ impl Form {
         html! {
             form.actions method="post" action="/schemas/register" {
                 @for (name, value) in values { input type="hidden" name=(name) value=(value); }
-                button.primary { "Register the tried schema" }
+                button.primary { "Register the checked schema" }
             }
         }
     }
@@ -109,7 +109,8 @@ async fn latest(registry: &Registry<'_>, subject: &Subject) -> Result<Option<Ver
     }
 }
 
-/// Shows the form, and the result of a try. A try changes nothing, so a read-only console has it, too.
+/// Shows the form and the result of the compatibility check. The check changes nothing, so it is also
+/// available in a read-only console.
 pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
     let mut form = Form::sent(request)?;
@@ -133,7 +134,7 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
                 div.actions {
                     button.primary[!request.is_post] { "Try" }
                     a.button href="/schemas" { "Cancel" }
-                    span.hint { "A try changes nothing." }
+                    span.hint { "This only checks the schema, and changes nothing." }
                 }
             }
         }
@@ -146,7 +147,7 @@ async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Resu
     let draft = form.draft()?;
     let latest = latest(registry, &subject).await?;
     let Verdict { is_compatible, messages } = match registry.check(&subject, &draft).await {
-        // Other registries check nothing for a new subject.
+        // Other registries return 404 instead of checking a schema for a new subject.
         Err(fault) if fault.status == StatusCode::NOT_FOUND && latest.is_none() => {
             Verdict { is_compatible: true, messages: None }
         }

@@ -1,4 +1,4 @@
-//! One subject: a version, and its difference to another one.
+//! Shows one version of a subject, and its diff against another version.
 
 use std::fmt::Write as _;
 
@@ -15,7 +15,7 @@ use crate::{
 
 /// Maximum bytes of a schema's text that pages compare or edit. The rest is left out.
 pub(super) const MAX_TEXT: usize = 128 << 10;
-/// Bytes of HTML for a schema's text. The rest is left out.
+/// Maximum bytes of HTML for a schema's text. The rest is left out.
 const TEXT_ROOM: usize = 384 << 10;
 /// Number of the newest versions that the form offers. A link can name an older one.
 const MAX_OFFERED: usize = 500;
@@ -23,7 +23,8 @@ const MAX_OFFERED: usize = 500;
 pub(super) const FORMATS: [(&str, &str); 3] =
     [("AVRO", "Avro"), ("PROTOBUF", "Protobuf"), ("JSON", "JSON Schema")];
 
-/// Returns a schema with one member on each line. A long one is cut a little beyond [`MAX_TEXT`].
+/// Pretty-prints a schema. A long one is truncated slightly beyond [`MAX_TEXT`], so that callers can tell
+/// that it is too long.
 pub(super) fn pretty(schema: &Draft) -> String {
     let text = &schema.text[..schema.text.ceil_char_boundary(MAX_TEXT + 1)];
     if schema.format() == "PROTOBUF" { text.into() } else { indented(&schema.text, MAX_TEXT + 1) }
@@ -51,7 +52,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let subject = registry.enter(request.text("subject")).await?;
     let shown = registry.version(&subject, request.number("version")?).await?;
     let numbers = match registry.versions(&subject).await {
-        // A record may lead to a subject that is soft-deleted.
+        // A record may link to a subject that is soft-deleted.
         Err(fault) if fault.status == StatusCode::NOT_FOUND => Vec::new(),
         numbers => numbers?,
     };

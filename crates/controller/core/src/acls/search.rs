@@ -1,4 +1,8 @@
-//! Finds the ACLs that the filters of DeleteAcls accept, without comparing each filter with each ACL.
+//! Finds the ACLs that match the filters of a DeleteAcls request.
+//!
+//! Comparing every filter with every ACL would take quadratic time. The filters are therefore grouped by the
+//! exact resource name, principal and host that they require, and each ACL is compared only with the groups
+//! that fit it. A budget of steps limits the work that remains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,24 +15,24 @@ use uuid::Uuid;
 
 use super::{MAX_RECORDS, filter_problem, matching, too_many};
 
-/// Maximum steps of a search, without those for each ACL. Beyond it, the request is refused.
+/// Base budget of a search, to which [`STEPS_PER_ACL`] adds. A request that exceeds the budget is refused.
 ///
 /// A step is one comparison, or one byte of an ACL that the response lists again for another filter.
 const MAX_STEPS: usize = 2_000_000;
-/// Further steps that each ACL of the cluster allows.
+/// Additional budget for each ACL in the cluster.
 const STEPS_PER_ACL: usize = 16;
-/// Steps for a repeated ACL, besides the bytes of its texts.
+/// Fixed cost of listing an ACL again, in addition to the bytes of its strings.
 const STEPS_PER_REPEAT: usize = 64;
 
 /// The ACLs that a request deletes.
 pub(super) struct Found {
     /// Their ids, sorted.
     pub(super) ids: Vec<Uuid>,
-    /// The ACLs of each filter. As in Kafka, several filters can list the same ACL.
+    /// The matching ACLs of each filter. As in Kafka, several filters can list the same ACL.
     pub(super) by_filter: Vec<Vec<DeleteAclsMatchingAcl>>,
 }
 
-/// Returns the ACLs that the valid filters accept.
+/// Returns the ACLs that match the valid filters.
 ///
 /// # Errors
 /// POLICY_VIOLATION if there are too many ACLs, or if the search takes too many steps.
@@ -40,7 +44,7 @@ pub(super) fn find(
     for (at, filter) in filters.iter().enumerate().filter(|(_, filter)| filter_problem(filter).is_none()) {
         by_texts.entry(filter.exact_texts()).or_default().push(at);
     }
-    // The combinations of texts that the filters name. There are eight at most.
+    // The combinations of the three fields that the filters specify, of which there are at most eight.
     let shapes: BTreeSet<[bool; 3]> = by_texts.keys().map(|texts| texts.map(|text| text.is_some())).collect();
     let mut found = Found { ids: Vec::new(), by_filter: vec![Vec::new(); filters.len()] };
     let mut left = MAX_STEPS + STEPS_PER_ACL * acls.len();

@@ -20,15 +20,16 @@ pub struct Asker {
     pub address: IpAddr,
     /// Client id of the request; empty if it has none.
     pub client_id: String,
-    /// The senders between the client and the controller. Only the last one has authenticated here.
+    /// The senders that relayed the request from the client to the controller. Only the last one has
+    /// authenticated with the controller.
     pub relays: Vec<Relay>,
 }
 
 #[derive(Clone, Copy)]
 enum Reason {
-    /// The controller's own rule.
+    /// The controller acted on its own, such as on a timer.
     Rule(&'static str),
-    /// The controller's own observation of a broker.
+    /// The controller detected something about a broker.
     Noticed(NodeId, &'static str),
     /// A broker's message about itself.
     Broker(NodeId, &'static str),
@@ -40,7 +41,7 @@ enum Reason {
     Request(&'static str),
 }
 
-/// The part of a command that the audit log needs. Making it allocates nothing, so heartbeats stay cheap.
+/// The part of a command that the audit log needs. Building it does not allocate, so heartbeats stay cheap.
 pub(crate) struct Cause {
     reason: Reason,
     asker: Option<Arc<Asker>>,
@@ -99,12 +100,14 @@ impl Cause {
         self.asker.as_deref()
     }
 
-    /// True if a leader vouches for the new in-sync replicas.
+    /// True if the command is a leader's AlterPartition request, which confirms that the new ISR members are
+    /// in sync.
     pub(super) fn is_from_leader(&self) -> bool {
         matches!(self.reason, Reason::InSync(_))
     }
 
-    /// Returns the reason for one kind of change. A heartbeat can have several wishes at once.
+    /// Returns the reason for one kind of change. It depends on `event`, because a single heartbeat can cause
+    /// changes for several reasons.
     pub(super) fn reason(&self, event: Event) -> String {
         match (self.reason, event) {
             (Reason::Broker(id, _) | Reason::PlainHeartbeat(id), Event::Cordoned | Event::Uncordoned) => {
@@ -139,7 +142,7 @@ impl Cause {
 
 const FAILED_DIRS: &str = "reported failed log dirs";
 
-/// Returns the part of a heartbeat that can change the broker's state or its partitions.
+/// Derives the reason from the field of a heartbeat that can change the broker's state or its partitions.
 fn heartbeat_reason(image: &Image, request: &BrokerHeartbeatRequest) -> Reason {
     let id = request.broker_id.0;
     if request.want_shut_down {

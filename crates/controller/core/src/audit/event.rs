@@ -1,9 +1,9 @@
-//! The kinds of changes that the audit log knows, and their words.
+//! The kinds of events in the audit log, and the wording of their lines.
 
 /// The noun of lines about partitions.
 pub(super) const PARTITION: &str = "partition";
 
-/// The words of a line. The changed objects stand between `before` and `after`.
+/// The wording of a line. The noun for the changed objects goes between `before` and `after`.
 pub(super) struct Words {
     /// Name of the event in JSON. `docs/logging.md` lists these names.
     pub(super) name: &'static str,
@@ -15,7 +15,7 @@ pub(super) struct Words {
 /// Defines [`Event`]. Each line is `Variant: name, before, noun, after;`.
 macro_rules! events {
     ($($event:ident: $name:literal, $before:literal, $noun:expr, $after:literal;)*) => {
-        /// A kind of change. The lines of one decision have this order.
+        /// A kind of change. The lines of one decision are logged in the order of these variants.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(super) enum Event {
             $($event,)*
@@ -33,7 +33,7 @@ macro_rules! events {
 
 events! {
     ControllerRegistered: "controller_registered", "Registered", "controller", "";
-    ControllerStopping: "controller_stopping", "Noted the stop of", "controller", "";
+    ControllerStopping: "controller_stopping", "Recorded the shutdown of", "controller", "";
     ControllerUnregistered: "controller_unregistered", "Unregistered", "controller", "";
     Registered: "broker_registered", "Registered", "broker", "";
     Unregistered: "broker_unregistered", "Unregistered", "broker", "";
@@ -48,7 +48,8 @@ events! {
     TopicGrown: "topic_grown", "Added partitions to", "topic", "";
     TopicDeleted: "topic_deleted", "Deleted", "topic", "";
     Config: "config_changed", "Changed", "config", "";
-    // The lists of throttled replicas. One plan changes them for thousands of topics.
+    // Changes of the lists of throttled replicas. They are separate from `Config` so that they can be
+    // abbreviated, because one reassignment plan can change them for thousands of topics.
     Throttle: "config_changed", "Changed", "config", "";
     MoveStarted: "reassignment_started", "Started the reassignment of", PARTITION, "";
     MoveCancelled: "reassignment_cancelled", "Cancelled the reassignment of", PARTITION, "";
@@ -72,7 +73,8 @@ events! {
 }
 
 impl Event {
-    /// True if the log names each changed object. Otherwise a client could hide one behind many others.
+    /// True if the log must name every changed object, because a client could otherwise hide one change among
+    /// many others.
     pub(super) fn names_all(self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! Describes new partitions, elections, in-sync sets, reassignments and moves between log dirs.
+//! Describes new partitions, elections, ISR changes, reassignments and moves between log directories.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::{
     reassign::{is_moving, without},
 };
 
-/// Describes created and grown topics.
+/// Describes new topics, and partitions that were added to existing topics.
 pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes) {
     // The number of new partitions of each topic, and their replication factor.
     let mut added: BTreeMap<Uuid, (usize, usize)> = BTreeMap::new();
@@ -40,8 +40,8 @@ pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes)
     }
 }
 
-/// Describes changed partitions. A decision can have several records for a partition, and only their sum
-/// counts.
+/// Describes changed partitions. A decision can have several records for one partition, in which case only
+/// their net effect is described.
 pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], changes: &mut Changes) {
     let mut changed: BTreeMap<(&str, i32), (&Partition, Partition)> = BTreeMap::new();
     for record in facts.iter().filter_map(Fact::record) {
@@ -58,7 +58,8 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
         if old.is_cancelled() && new.replicas.len() < old.replicas.len() {
             // The cancellation was logged when it was requested.
         } else if let Some(event) = reassignment(old, new) {
-            // A cancellation leads away from the target, and the other events lead to it.
+            // A cancellation is shown as starting from the reassignment's target, and the other events as
+            // starting from the original replicas.
             let from = match event {
                 Event::MoveCancelled => without(&old.replicas, &old.removing_replicas),
                 _ => without(&old.replicas, &old.adding_replicas),
@@ -88,8 +89,8 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
     }
 }
 
-/// Returns the replicas that have changed their log dir, with both dirs. The first dir of a replica is no
-/// move, and neither is its loss.
+/// Returns the replicas that moved to another log directory, with the old and the new directory. Neither the
+/// first assignment of a directory nor its loss counts as a move.
 fn dir_moves(old: &Partition, new: &Partition) -> impl Iterator<Item = (NodeId, Uuid, Uuid)> {
     let dirs = |node: &NodeId| Some((*node, old.directory_of(*node)?, new.directory_of(*node)?));
     let is_move =
@@ -101,7 +102,7 @@ fn election(cause: &Cause, old: &Partition, new: &Partition) -> Option<Event> {
     if old.leader == new.leader {
         return None;
     }
-    // The last step of a reassignment can elect a replica that the same request brings into sync.
+    // The last step of a reassignment can elect a replica that the same request adds to the ISR.
     let is_best = old.is_in_sync(new.leader) || old.elr.contains(&new.leader) || cause.is_from_leader();
     Some(if !new.has_leader() {
         Event::Offline
@@ -114,7 +115,7 @@ fn election(cause: &Cause, old: &Partition, new: &Partition) -> Option<Event> {
     })
 }
 
-/// Returns the change of the in-sync set. Partitions that go offline or return have their own lines.
+/// Returns the event for an ISR change. Partitions that go offline or come back online have their own events.
 fn in_sync(old: &Partition, new: &Partition) -> Option<Event> {
     if !old.has_leader() || !new.has_leader() {
         None

@@ -1,4 +1,4 @@
-//! Describes the records that are a change on their own: nodes, configs, ACLs, users, tokens and quotas.
+//! Describes the records that each make up a complete change: nodes, configs, ACLs, users, tokens and quotas.
 
 use ottla_codec::persisted::metadata::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord,
@@ -14,11 +14,11 @@ use ottla_types::{TopicId, show_id};
 
 use super::{Changes, Event, Safe};
 
-/// Kafka's code of the permission type that allows.
+/// Kafka's code for the permission type ALLOW.
 const ALLOW: i8 = 3;
-/// Kafka's code of the pattern type for prefixes of names.
+/// Kafka's code for the pattern type PREFIXED.
 const PREFIXED: i8 = 4;
-/// Keys of a topic that list its throttled replicas.
+/// The topic configs that list throttled replicas.
 const THROTTLED_REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
@@ -98,7 +98,7 @@ fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes:
         changes.add(Event::ShuttingDown, id);
     }
     let Some(broker) = image.broker(id) else { return };
-    // Only the broker's own dirs are searched for, because a heartbeat can name any number of others.
+    // Iterate over the broker's registered directories, because a heartbeat can list any number of others.
     for dir in &broker.log_dirs {
         let mut add = |event| changes.add(event, format_args!("{} of broker {id}", show_id(*dir)));
         if !change.log_dirs.is_empty() && !change.log_dirs.contains(dir) {
@@ -113,10 +113,11 @@ fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes:
     }
 }
 
-/// Length in bytes up to which a value is never cut, even if each byte needs an escape.
+/// Length in bytes up to which a value is never truncated, even if each byte must be escaped.
 const SHORT_VALUE: usize = 40;
 
-/// Removes the spaces and zeros that brokers ignore. They could push a value out of its line.
+/// Removes the whitespace and zeros that brokers ignore in a config value. A client could otherwise pad a
+/// value so that truncation hides its meaningful part.
 fn without_padding(value: &str) -> String {
     let words: Vec<&str> = value.split(|c| c <= ' ').filter(|word| !word.is_empty()).collect();
     let text = words.join(" ");
@@ -135,7 +136,7 @@ fn config(record: &ConfigRecord, changes: &mut Changes) {
         ResourceType::CLIENT_METRICS => ("subscription ", table::find(Scope::ClientMetrics, name)),
         _ => ("resource ", None),
     };
-    // An unknown key may be a plugin's secret. A URL may have a password or a signature.
+    // An unknown config may hold a plugin's secret, and a URL may contain a password or a signature.
     let is_secret = |value: &str| {
         key.map_or(!state::is_public(name), |key| key.kind.is_sensitive())
             || (name.ends_with("url") && value.contains(['@', '?']))
@@ -172,7 +173,7 @@ fn credential(event: Event, user: &str, mechanism: i8, changes: &mut Changes) {
     changes.add(event, format_args!("SCRAM-SHA-{bits} of user {}", Safe(user)));
 }
 
-/// Describes a token by its id, which is public. The secret is the HMAC, and no record has it.
+/// Describes a token by its id, which is public. The token's secret is its HMAC, which no record contains.
 fn token(event: Event, token: &DelegationTokenRecord, changes: &mut Changes) {
     let id = Safe(&token.token_id);
     let owner = Safe(&token.owner);

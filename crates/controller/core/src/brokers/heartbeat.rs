@@ -27,7 +27,8 @@ impl DecisionBuilder<'_, '_> {
             return response;
         }
         let broker = self.image().broker(id).cloned().expect("the broker epoch was checked");
-        // After a longer gap, the broker may have been paused. Reports about it are then out of date.
+        // A longer gap between heartbeats suggests that the broker was paused, in which case reports that it
+        // is unreachable are out of date.
         let recently = self.ctx.now.plus(-self.state.settings.broker_session_timeout_ms * 2 / 3);
         let is_steady = self.soft.heartbeat_after(id, broker.epoch, recently);
         self.soft.heartbeat_received(
@@ -127,7 +128,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Elects a broker that is back as leader of leaderless partitions, where the rules allow it.
+    /// Elects a broker that has become available again as the leader of leaderless partitions, where the
+    /// rules allow it.
     fn elect_after_return(&mut self, id: NodeId, offline: &[uuid::Uuid]) {
         let within = |partition: &ottla_metadata::Partition| {
             !partition.has_leader() && partition.directory_of(id).is_some_and(|dir| !offline.contains(&dir))
@@ -135,8 +137,8 @@ impl DecisionBuilder<'_, '_> {
         self.change_partitions(&Affected { back: Some(id), ..Affected::which(&within) });
     }
 
-    /// Begins or continues a controlled shutdown: moves leaders away and removes the broker from in-sync
-    /// sets. The broker may stop once all active brokers have read these changes.
+    /// Begins or continues a controlled shutdown: moves leadership away from the broker and removes it from
+    /// all ISRs. The broker may stop once all active brokers have read these changes.
     fn shut_down(&mut self, broker: &BrokerRegistration) {
         let id = broker.id;
         self.record_shutdown(broker);
@@ -148,8 +150,9 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Records that a broker is stopping on purpose. Kafka skips this for a broker that leads nothing, but
-    /// the other brokers need it to tell a clean stop from a crash, after which Metadata still lists it.
+    /// Records that a broker is in controlled shutdown. Kafka skips this for a broker that leads nothing, but
+    /// here the other brokers need it to tell a clean shutdown from a crash, because Metadata responses keep
+    /// listing a crashed broker.
     fn record_shutdown(&mut self, broker: &BrokerRegistration) {
         if broker.is_active() && self.state.level() >= levels::CONTROLLED_SHUTDOWN {
             self.change_registration(broker, |change| change.in_controlled_shutdown = 1);
@@ -157,7 +160,7 @@ impl DecisionBuilder<'_, '_> {
     }
 }
 
-/// True if the reported cordoned dirs differ from the recorded ones. Their order does not matter.
+/// True if the reported cordoned log directories differ from the recorded ones, ignoring their order.
 fn dirs_differ(known: Option<&[uuid::Uuid]>, reported: &[uuid::Uuid]) -> bool {
     let sorted = |dirs: &[uuid::Uuid]| {
         let mut dirs = dirs.to_vec();

@@ -1,4 +1,5 @@
-//! Explains refused registrations in the controller's log: the response has no field for a message.
+//! Explains refused broker registrations in the controller's log, because the response has no field for an
+//! error message.
 
 use ottla_codec::messages::BrokerRegistrationRequest;
 use ottla_metadata::Image;
@@ -16,7 +17,7 @@ pub fn registration_refusal(image: &Image, request: &BrokerRegistrationRequest, 
             Some(format!("its log dirs are formatted for cluster {}", request.cluster_id.as_str()))
         }
         ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
-            Some("another process with this node.id still has a session, or has replaced its log dirs".into())
+            Some("another process with this node.id still has a session, or has replaced this broker".into())
         }
         ErrorCode::INVALID_REGISTRATION | ErrorCode::UNSUPPORTED_VERSION => {
             foreign_dir(image, request).or_else(|| registration_fault(image, request))
@@ -30,7 +31,8 @@ pub fn registration_refusal(image: &Image, request: &BrokerRegistrationRequest, 
     }
 }
 
-/// Explains a log dir id that another broker has, which is the sign of a copied log dir.
+/// Returns an explanation if one of the directory ids belongs to another broker, which suggests that a log
+/// directory was copied.
 fn foreign_dir(image: &Image, request: &BrokerRegistrationRequest) -> Option<String> {
     let others = image.brokers.values().filter(|broker| broker.id != request.broker_id.0);
     let mut dirs = others.flat_map(|broker| broker.log_dirs.iter().map(|dir| (*dir, broker.id)));
@@ -38,7 +40,7 @@ fn foreign_dir(image: &Image, request: &BrokerRegistrationRequest) -> Option<Str
     Some(format!("its log dir with the directory id {dir} belongs to broker {owner}"))
 }
 
-/// Explains what else is wrong with the request.
+/// Explains the other reasons why a registration can be invalid.
 fn registration_fault(image: &Image, request: &BrokerRegistrationRequest) -> Option<String> {
     if request.listeners.is_empty() {
         return Some("it has no listeners".into());

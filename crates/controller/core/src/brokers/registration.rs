@@ -1,4 +1,4 @@
-//! BrokerRegistration: a broker starts (KIP-631, KIP-858).
+//! BrokerRegistration: registers a broker at its startup (KIP-631, KIP-858).
 
 use ottla_codec::{
     messages::{BrokerRegistrationRequest, BrokerRegistrationResponse},
@@ -18,7 +18,7 @@ use crate::{DecisionBuilder, directories::is_reserved, partitions::Affected, rel
 /// UNSUPPORTED_VERSION or INVALID_REGISTRATION. The message names the feature; the response has no field for
 /// it, so the caller logs it.
 pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
-    // Raft keeps `kraft.version`, so the image has no level of it to compare with.
+    // Raft manages `kraft.version`, so the image has no level to compare with.
     let counts = |name: &str| name != feature::KRAFT_VERSION;
     let refuse = |level: i16, name: &str, wants: String| {
         let why = format!("it does not support finalized version {level} of {name}: {wants}");
@@ -41,7 +41,7 @@ pub fn check_features(image: &Image, request: &BrokerRegistrationRequest) -> Res
         && let Some(topic) = ottla_mirror_state::stored::any_read_only_topic(image)
     {
         let why = format!(
-            "it runs Kafka, which would write into the mirrored topic {topic}. Switch with \
+            "it runs Kafka, which would write into the mirrored topic {topic}. Cut over with \
              kafka-cluster-mirrors --stop first"
         );
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why));
@@ -108,17 +108,20 @@ impl DecisionBuilder<'_, '_> {
         Ok(epoch)
     }
 
-    /// True if the registered process may still run, or has replaced the machine that sends `request`.
+    /// True if the existing registration keeps the broker id, so that `request` must be refused: either the
+    /// registered process may still be running, or it is the replacement of the machine that sends `request`.
     ///
-    /// A new controller has no heartbeats yet. It believes in a restart only if the request has one of the
-    /// old log dirs, or is for its own node. Otherwise each election would let a replaced process take the id
-    /// back.
+    /// A newly elected controller has not received heartbeats yet, so it cannot tell whether an unfenced
+    /// broker is running. It takes the request for a restart only if the request lists one of the registered
+    /// log directories, or is for the controller's own node. Otherwise, each controller election would let a
+    /// replaced process take the id back.
     fn keeps_its_id(&self, old: &BrokerRegistration, request: &BrokerRegistrationRequest) -> bool {
         let is_own = old.id == self.state.settings.node_id;
         let has_old_dir = old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
         let is_restart = is_own || has_old_dir || old.log_dirs.is_empty();
         let may_be_running = self.soft.has_session(old.id, old.epoch) || !(old.fenced || is_restart);
-        // No second machine can have the metadata of the only controller.
+        // If the broker is on the node of the only controller, no other machine can have this metadata, so
+        // the sender cannot have been replaced.
         let is_only_controller = is_own && self.image().controllers.keys().all(|id| *id == old.id);
         let is_replaced = !has_old_dir
             && !is_only_controller
@@ -126,7 +129,7 @@ impl DecisionBuilder<'_, '_> {
         is_replaced || (may_be_running && !old.in_controlled_shutdown)
     }
 
-    /// Checks that each log dir has its own id, and that no other broker has the same id.
+    /// Checks that each log directory has a unique id, which no other broker has registered.
     fn check_dirs(&self, request: &BrokerRegistrationRequest) -> Result<(), ErrorCode> {
         let dirs = &request.log_dirs;
         if self.state.level() < levels::DIRECTORIES {
@@ -143,9 +146,10 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    /// Removes the previous process of this broker from all partitions that it led or was in sync with. After
-    /// an unclean shutdown, the broker may have lost records. So it also leaves the eligible leader replicas
-    /// (KIP-966). So do its replicas in log dirs that it no longer has, because they come back empty.
+    /// Removes the broker's previous process from all ISRs and from leadership. After an unclean shutdown,
+    /// the broker may have lost records, so it is also removed from the eligible leader replicas (KIP-966).
+    /// The same applies to its replicas in log directories that it no longer has, because they come back
+    /// empty.
     fn remove_old_process(&mut self, request: &BrokerRegistrationRequest, clean: bool) {
         let id = request.broker_id.0;
         let dirs = &request.log_dirs;

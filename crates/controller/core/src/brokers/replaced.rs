@@ -1,7 +1,9 @@
-//! The log dirs of brokers that have got a successor (ADR 0047).
+//! Remembers the log directories of brokers whose machine was replaced (ADR 0047).
 //!
-//! A machine with such dirs lacks the successor's records. With the broker's id, it would lock the successor
-//! out, and lead the partitions that have no other replica.
+//! When a broker registers with none of its previous log directories, another machine has taken over its id.
+//! The old machine lacks the records that its successor has written since. If it could register again, it
+//! would lock the successor out and lead the partitions that have no other replica, so the controller refuses
+//! a registration with these directories.
 
 use std::sync::Arc;
 
@@ -10,22 +12,22 @@ use ottla_metadata::{Fact, Image};
 use ottla_types::NodeId;
 use uuid::Uuid;
 
-/// Maximum number of dirs to remember. The oldest one is forgotten.
+/// Maximum number of directories to remember. Beyond it, the oldest ones are dropped.
 const MAX_DIRS: usize = 4096;
-/// Tag of the field of a snapshot's `NoOpRecord` that has the dirs. Kafka ignores that record.
+/// The tagged field of a `NoOpRecord` that stores the directories in a snapshot. Kafka ignores that record.
 const TAG: i32 = 10_001;
 
-/// Replaced log dirs with their brokers, newest first.
+/// The replaced log directories with their broker ids, newest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplacedDirs(Arc<Vec<(NodeId, Uuid)>>);
 
 impl ReplacedDirs {
-    /// True if one of these dirs of the broker was replaced.
+    /// True if one of these log directories of the broker was replaced.
     pub(crate) fn has_any(&self, broker: NodeId, dirs: &[Uuid]) -> bool {
         self.0.iter().any(|(id, dir)| *id == broker && dirs.contains(dir))
     }
 
-    /// Applies an element of the log to the image, and notes the dirs that it replaces.
+    /// Applies an entry of the metadata log to the image, and remembers the log directories that it replaces.
     pub(crate) fn apply(&mut self, image: &mut Image, fact: &Fact) {
         match fact.record() {
             Some(
@@ -55,7 +57,7 @@ impl ReplacedDirs {
         dirs.truncate(MAX_DIRS);
     }
 
-    /// Returns the record for a snapshot. `None` without replaced dirs.
+    /// Returns the record that stores the list in a snapshot; `None` if the list is empty.
     pub(crate) fn record(&self) -> Option<NoOpRecord> {
         let field = self.0.iter().flat_map(|(id, dir)| id.to_be_bytes().into_iter().chain(dir.into_bytes()));
         (!self.0.is_empty()).then(|| NoOpRecord { unknown_tagged_fields: [(TAG, field.collect())].into() })

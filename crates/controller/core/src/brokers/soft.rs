@@ -1,5 +1,5 @@
-//! Soft state of the active controller: broker sessions, timers and budgets of clients. A new controller
-//! starts without it.
+//! Soft state: what the active controller keeps only in memory, such as broker sessions, timers and the usage
+//! of client quotas. It is not replicated, so a new controller starts without it.
 
 use std::collections::BTreeMap;
 
@@ -29,28 +29,28 @@ pub(crate) enum Timer {
     Balance,
     /// Next check of leaderless partitions.
     Leaderless,
-    /// Next election of the most complete logs.
+    /// Next unclean recovery, which elects the most complete logs.
     Recover,
     /// Next removal of expired delegation tokens.
     ExpiredTokens,
-    /// Next empty record.
+    /// Next `NoOpRecord`.
     NoOp,
 }
 
-/// Soft state: broker sessions, timers and budgets of clients.
+/// The unreplicated state of the active controller, such as broker sessions, timers and quota usage.
 #[derive(Debug)]
 pub struct SoftState {
     activated: bool,
     now: Millis,
     sessions: BTreeMap<NodeId, Session>,
     pub(crate) timers: TimerQueue<Timer>,
-    /// Reports of brokers about their logs without a leader.
+    /// The brokers' reports about their logs of leaderless partitions.
     pub(crate) recovery: Recovery,
-    /// Reports of brokers about the brokers that they cannot reach.
+    /// The brokers' reports about which other brokers they cannot reach.
     pub(crate) reach: Reach,
-    /// Budgets of clients for new and deleted partitions (KIP-599).
+    /// Each client's usage of its quota for creating and deleting partitions (KIP-599).
     pub(crate) mutations: Mutations,
-    /// Ids of delegation tokens by their index keys. `None` before the first search.
+    /// Ids of delegation tokens, by the index key of their HMAC. Built at the first lookup.
     pub(crate) tokens: Option<BTreeMap<Vec<u8>, String>>,
     /// The audit log's lines about the latest decision.
     pub(crate) audit: Vec<AuditLine>,

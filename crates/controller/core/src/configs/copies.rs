@@ -1,6 +1,7 @@
-//! Guards the configs that a mirror copies from its source (ADR 0079).
+//! Refuses changes of the topic configs that a mirror copies from its source cluster (ADR 0079).
 //!
-//! The mirror would undo a client's change. Until then, another retention or policy could delete records.
+//! The mirror would revert such a change, but until then a different retention or cleanup policy could delete
+//! records.
 
 use ottla_config::mirror::TopicMirror;
 use ottla_metadata::ConfigResource;
@@ -10,7 +11,7 @@ use ottla_types::ApiError;
 use super::{Setting, invalid_config};
 use crate::State;
 
-/// Refuses a client's change of a config that follows the source.
+/// Refuses a client's change of a config that the mirror copies from the source topic.
 pub(super) fn check(state: &State, resource: &ConfigResource, changes: &[Setting]) -> Result<(), ApiError> {
     let owner = TopicMirror::of(state.image.configs.get(resource)).filter(|it| it.state.is_copy());
     let Some(TopicMirror { name, .. }) = owner else { return Ok(()) };

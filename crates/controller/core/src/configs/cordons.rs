@@ -8,7 +8,8 @@ use ottla_types::ApiError;
 use super::{Setting, invalid_config};
 use crate::{State, directories::CORDONED_DIRS, releases::levels};
 
-/// Refuses the key while the placement of replicas would ignore it. A stored value can always be deleted.
+/// Refuses the setting at a `metadata.version` at which replica placement would ignore it. A stored value can
+/// always be deleted.
 pub(super) fn check_level(
     state: &State,
     resource: &ConfigResource,
@@ -26,11 +27,11 @@ pub(super) fn check_level(
     ))
 }
 
-/// Checks the keys and values that a client sets or appends directly on a controller. Only a broker knows its
-/// paths. So this way can lift the cordon of a stopped broker, but cannot add one.
+/// Checks the configs that a client sets or appends directly on a controller, bypassing the broker. Only the
+/// broker knows its paths, so such a request can lift the cordon of a stopped broker, but cannot add one.
 ///
 /// # Errors
-/// INVALID_CONFIG if the values cordon another log dir.
+/// INVALID_CONFIG if the values cordon an additional log directory.
 pub fn check_direct_change<'a>(
     image: &Image,
     resource: &ConfigResource,

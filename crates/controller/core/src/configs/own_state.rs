@@ -1,7 +1,9 @@
-//! Writes of Ottla's own [state](ottla_config::state), and the request that carries them (ADR 0082).
+//! Compare-and-set writes of the [internal state](ottla_config::state) that Ottla stores in dynamic configs,
+//! and the request that carries them (ADR 0082).
 //!
-//! The request is an IncrementalAlterConfigs of the brokers' defaults in which each key has a private tagged
-//! field with the expected value. Kafka's controllers ignore the field, so they store without comparing.
+//! The request is an IncrementalAlterConfigs for the cluster-wide broker defaults, in which each config has a
+//! private tagged field with the expected value. Kafka's controllers ignore the field, so they write without
+//! comparing.
 
 use ottla_codec::{
     messages::{
@@ -24,12 +26,13 @@ use crate::State;
 const EXPECTED_TAG: i32 = 10_000;
 /// The expected value of a deletion that removes all keys with a prefix, whatever they hold.
 const ANY: &str = "*";
-/// Prefixes of the keys that requests may write. Only the controller's own decisions change mirrors, and a
-/// comparison must not confirm a guessed secret.
+/// Prefixes of the keys that requests may write. The state of mirrors is excluded, because only the
+/// controller's own decisions may change it, and because a comparison would let a client confirm a guessed
+/// secret.
 const WRITABLE: [&str; 2] = [LOCAL, schema_ids::PREFIX];
 
-/// Returns the request that makes all these writes or none. After a conflict, the controller answers
-/// INVALID_UPDATE_VERSION.
+/// Returns the request that applies all these writes atomically. If a stored value differs from the expected
+/// one, the controller responds with INVALID_UPDATE_VERSION.
 pub fn state_request(writes: &[Write]) -> IncrementalAlterConfigsRequest {
     let config = |write: &Write| {
         let expected = write.expected.as_deref().unwrap_or_default().to_owned();
@@ -50,12 +53,12 @@ pub fn forget_request(prefix: &str) -> IncrementalAlterConfigsRequest {
     state_request(&[Write { key: prefix.into(), expected: Some(ANY.into()), value: None }])
 }
 
-/// True if this part of a request writes state. The sender then needs `ClusterAction`.
+/// True if this resource of a request writes internal state, for which the sender needs `ClusterAction`.
 pub fn writes_state(wanted: &AlterConfigsResource) -> bool {
     wanted.configs.iter().any(|config| config.unknown_tagged_fields.contains_key(&EXPECTED_TAG))
 }
 
-/// Returns the records for a part of a request that [`writes_state`].
+/// Compares the expected values and returns the records, for a resource for which [`writes_state`] is true.
 pub(super) fn decide(
     state: &State,
     resource: &ConfigResource,
@@ -68,7 +71,7 @@ pub(super) fn decide(
         let is_writable =
             *resource == ConfigResource::broker_default() && WRITABLE.iter().any(|it| key.starts_with(it));
         let (true, Some(expected)) = (is_writable, config.unknown_tagged_fields.get(&EXPECTED_TAG)) else {
-            return Err(invalid_request("A write of Ottla's state names a key that it may not change."));
+            return Err(invalid_request("This key of Ottla's internal state is not writable."));
         };
         let value = config.value.as_deref().filter(|text| config.config_operation == SET && !text.is_empty());
         if value.is_none() && *expected == ANY {
@@ -78,7 +81,7 @@ pub(super) fn decide(
         } else if *expected == stored.get(key).map_or("", |text| &**text) {
             facts.push(fact(state, resource, key, value)?);
         } else {
-            return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, "The state has changed meanwhile."));
+            return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, "The state changed concurrently."));
         }
     }
     Ok(facts)

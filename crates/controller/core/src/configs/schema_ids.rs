@@ -7,7 +7,8 @@ use ottla_types::ApiError;
 use super::{Setting, invalid_config};
 use crate::State;
 
-/// Refuses a policy that would let retention delete or offload the schemas, once the registry has notes.
+/// Refuses a cleanup policy that would let retention delete or offload the schemas, once the registry has
+/// stored schema id state in the cluster's metadata.
 pub(super) fn check_policy(
     state: &State,
     resource: &ConfigResource,

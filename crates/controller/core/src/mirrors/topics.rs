@@ -1,7 +1,7 @@
-//! The topics of mirrors.
+//! State changes of mirror topics: creation, start, pause and cutover.
 //!
-//! A topic becomes a copy, and ends to be one, together with a new leader epoch of each partition. So no
-//! epoch has both copied and own batches.
+//! Whenever a topic becomes a mirror topic or stops being one, the same decision raises the leader epoch of
+//! all its partitions. No leader epoch therefore contains both mirrored and locally produced batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ use ottla_types::{ApiError, LeaderEpoch, MirrorState, Offset, TopicId, is_protec
 use super::{Outcome, outcome, refusal};
 use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, quoted};
 
-/// Returns a leader epoch far above one of the source.
+/// Returns a leader epoch far above the given leader epoch of the source cluster.
 fn above(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
     let is_valid = (0..=MAX_SOURCE_EPOCH).contains(&source_epoch);
     let error = || refusal(format!("the source's leader epoch {source_epoch} is out of range"));
@@ -69,17 +69,19 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    /// Makes a starting topic a copy, with at least this leader epoch.
+    /// Moves a topic from `Starting` to `Mirroring`, and raises its leader epochs to at least `epoch`.
     fn begin_copy(&mut self, copy: &MirroredTopic, wanted: &TopicCopy, epoch: LeaderEpoch) -> Outcome {
         let topic = &copy.topic;
-        // A report from an earlier start does not count.
+        // The leaders must have sealed their logs since the latest start of mirroring. A report from an
+        // earlier start does not count.
         if wanted.sealed_epoch < copy.start_epoch {
             return Err(refusal(format!("{} may still have an open transaction", topic.name)));
         }
         let configs = self.image().topic_config(&topic.name).clone();
         self.write_topic(&topic.name, stored::clear_partitions(&configs)?)?;
         self.write_topic(&topic.name, [SWITCH.write(&configs, None)?])?;
-        // The last transactions may have committed offsets, which the source's must replace.
+        // The timestamp is reset, because the last local transactions may have committed consumer offsets,
+        // which the source's offsets must replace.
         let since = self.ctx.wall.0;
         let source_id = Some(wanted.source_id.clone());
         let state = MirrorState::Mirroring;
@@ -129,7 +131,7 @@ impl DecisionBuilder<'_, '_> {
         self.check_all_know_mirrors()?;
         for name in BTreeSet::from_iter(names) {
             let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
-            let topic = topic.ok_or_else(|| refusal(format!("{} cannot become a copy", quoted(name))))?;
+            let topic = topic.ok_or_else(|| refusal(format!("{} cannot be mirrored", quoted(name))))?;
             let old = match TopicMirror::of(self.image().topic_config(name)) {
                 Some(it) if it.state.precedes_switch() && it.name == mirror => continue,
                 Some(it) if it.state.is_read_only() => {
@@ -137,7 +139,8 @@ impl DecisionBuilder<'_, '_> {
                 }
                 old => old,
             };
-            // The last markers get this epoch, so it must stay below those that the source has written.
+            // The last local transaction markers get this epoch, so it must stay below the epochs that the
+            // source has written.
             let epoch = highest_epoch(&topic).saturating_add(1);
             let copy = TopicMirror {
                 since: self.ctx.wall.0,
@@ -168,7 +171,8 @@ impl DecisionBuilder<'_, '_> {
             copies.extract_if(.., |copy| names.contains(&*copy.topic.name))
         {
             if state == MirrorState::Starting {
-                // Nothing was copied, so the open transactions are this cluster's, and must not be aborted.
+                // Nothing was mirrored yet, so any open transactions belong to this cluster and must not be
+                // aborted.
                 self.change_copy(&topic.name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
                 continue;
             }
@@ -193,7 +197,7 @@ impl DecisionBuilder<'_, '_> {
             let copy = MirroredTopic::find(self.image(), mirror, name);
             let Some(copy) = copy.filter(|copy| ends.len() <= copy.topic.partitions.len()) else {
                 return Err(refusal(format!(
-                    "{} was deleted after its drain. Repeat the command",
+                    "{} was deleted after it was drained. Run the command again",
                     quoted(name)
                 )));
             };
@@ -273,7 +277,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// A change record only adds one to the epoch, so the whole partition is recorded again.
+    /// Writes a full `PartitionRecord`, because a `PartitionChangeRecord` can only increment the epoch by
+    /// one.
     fn raise_epoch(&mut self, topic: &Topic, index: i32, old: &Partition, leader_epoch: LeaderEpoch) {
         let partition_epoch = old.partition_epoch.saturating_add(1);
         self.add(partition_record(topic, index, &Partition { leader_epoch, partition_epoch, ..old.clone() }));

@@ -1,9 +1,9 @@
-//! Chooses the leader of one partition from the reports about its logs (docs/adr/0081).
+//! Chooses the leader of a leaderless partition from the replicas' reports about their logs (docs/adr/0081).
 //!
-//! Each [member](crate::members) once had all committed records, and a crash takes only the end of a log. So
-//! if any member has kept them, the most complete member has them, too. The log of another replica proves
-//! nothing, because it may hold the records of a replaced leader. It wins only if it continues that member's
-//! log, which can save records that all members have lost.
+//! Each [member](crate::members) once had all committed records, and a crash can only lose the end of a log.
+//! If any member still has these records, then so does the member with the most complete log. The log of a
+//! non-member proves nothing, because it may hold the uncommitted records of a former leader. It wins only if
+//! it extends the log of that best member, which can save records that all members have lost.
 
 use std::cmp::Reverse;
 
@@ -12,7 +12,7 @@ use ottla_replica_core::election::LogReport;
 use ottla_storage_core::recovery::Loss;
 use ottla_types::NodeId;
 
-/// Knowledge about one replica.
+/// What the controller knows about one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence<'a> {
     /// The replica is not available, or has not reported yet.
@@ -26,7 +26,7 @@ pub(super) enum Presence<'a> {
 /// A replica with its report.
 type Candidate<'a> = (NodeId, &'a LogReport);
 
-/// The replicas of a partition without a leader.
+/// The candidates for the leadership of a leaderless partition.
 pub(super) struct Ballot<'a> {
     members: Vec<NodeId>,
     /// The last leader, followed by the other replicas in the order of their preference.
@@ -57,8 +57,9 @@ impl<'a> Ballot<'a> {
         if self.nodes(Presence::Absent).any(is_awaited) { None } else { self.proven_winner() }
     }
 
-    /// Returns the leader of an unclean election, or `None` if no replica has reported. An unknown log is
-    /// better than a broken one, and a closed log wins only if its salvage keeps more records.
+    /// Returns the leader of an unclean election, or `None` if no replica has reported. A replica that cannot
+    /// report is preferred to one that is known to have lost records. A closed log ([`Loss::Closed`]) wins
+    /// only if salvaging it keeps more records than the best open log has.
     pub(super) fn unclean_winner(&self) -> Option<NodeId> {
         let open = most_complete(self.reports())?;
         let kept = |log: &LogReport| match log.loss {
@@ -71,9 +72,12 @@ impl<'a> Ballot<'a> {
         self.proven_winner().or(unknown).or(Some(node))
     }
 
-    /// Returns the replica that has every committed record of the available logs. Returns `None` if all
-    /// available members may have lost their last records for good, if two logs continue the best member's
-    /// log in different ways, or if each of two members has records that the other has lost.
+    /// Returns the replica that provably has every committed record found in the available logs. Returns
+    /// `None` if the reports do not determine one:
+    ///
+    /// - all available members may have permanently lost their last records, or
+    /// - two logs extend the best member's log in different ways, or
+    /// - each of two members has records that the other has lost.
     fn proven_winner(&self) -> Option<NodeId> {
         let members = self.reports().filter(|(node, _)| self.members.contains(node));
         if !members.clone().any(|(_, log)| matches!(log.loss, None | Some(Loss::Start { .. }))) {
@@ -83,10 +87,12 @@ impl<'a> Ballot<'a> {
         let has_lost_start = |log: &LogReport| matches!(log.loss, Some(Loss::Start { .. }));
         let continues = |log: &LogReport, other: &LogReport| {
             let begins_earlier = has_lost_start(other) && log.loss.is_none() && log.start < other.start;
-            // Other replicas may have lost first files whose records were never committed.
+            // A non-member that has lost its oldest segments never qualifies, because the records in them may
+            // never have been committed.
             (log.end > other.end || begins_earlier) && log.contains(other) && !has_lost_start(log)
         };
-        // The epochs may show it only by way of a third log, as when the member has deleted all its records.
+        // The leader epochs may show that a log extends the member's only through a third log in between, for
+        // example when the member has deleted all its records.
         let longer = self.reports().filter(|(_, log)| {
             let is_between = |(_, third): Candidate<'_>| continues(third, base) && continues(log, third);
             continues(log, base) || self.reports().any(is_between)
@@ -113,11 +119,11 @@ impl<'a> Ballot<'a> {
     }
 }
 
-/// Returns the log with the newest last epoch, and then the longest one. Among equal logs, the one that has
-/// lost least wins, and then the earlier candidate.
+/// Returns the log with the highest last leader epoch, and among those the longest. Among equal logs, the one
+/// that has lost the least wins, and then the earlier candidate.
 ///
-/// A log whose records are all deleted has no epoch. Only committed records are deleted, so it still beats
-/// each log that ends before its start.
+/// A log whose records are all deleted has no leader epoch. Because only committed records are deleted, it
+/// still beats every log that ends before its log start offset.
 fn most_complete<'a>(candidates: impl Iterator<Item = Candidate<'a>> + Clone) -> Option<Candidate<'a>> {
     let start = candidates.clone().map(|(_, log)| log.start).max()?;
     let lost = |log: &LogReport| log.loss.map(|loss| (loss.is_closed(), log.start));

@@ -17,8 +17,8 @@ fn broken(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
     LogReport { loss: Some(Loss::End), ..log(epochs, end) }
 }
 
-/// Returns the leader before the timeout, after it, and by an unclean election. The replicas are 1, 2 and 3,
-/// and the first member has led last.
+/// Returns the winners of an automatic election before the timeout, of one after the timeout, and of an
+/// unclean election. The replicas are 1, 2 and 3, and the first member was the last leader.
 fn leaders(members: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 3] {
     let partition = Partition {
         replicas: vec![1, 2, 3],
@@ -80,7 +80,8 @@ fn elects_a_replica_when_a_third_log_shows_that_it_continues() {
     assert_eq!(winner(&[3], [&longest, &log(&[(4, 134)], 161), &all_deleted]), Some(1));
 }
 
-/// Broker 2 has missed an unclean election, so its late start does not show that those records are deleted.
+/// Broker 2 has missed an unclean election, so its high log start offset does not prove that the member's
+/// records were deleted.
 #[test]
 fn ignores_a_longer_log_when_it_has_lost_its_oldest_files() {
     let lacking = |epochs, end| LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(epochs, end) };
@@ -97,7 +98,7 @@ fn elects_an_equal_log_when_the_member_lacks_its_start() {
     );
 }
 
-/// Broker 1 has missed the unclean election of epoch 5, and has deleted beyond the end of the new log.
+/// Broker 1 has missed the unclean election of epoch 5, and its log starts beyond the end of the new log.
 #[test]
 fn ignores_a_late_start_when_its_log_was_replaced() {
     let member = log(&[(1, 0), (5, 10)], 20);

@@ -29,7 +29,8 @@ use super::{
 };
 use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR};
 
-/// Greatest epoch with which a topic can be brought back. A greater one leaves too few for elections.
+/// Highest initial epoch with which a deleted topic can be restored. A higher one would leave too few epochs
+/// for elections.
 const MAX_FIRST_EPOCH: i32 = i32::MAX / 2;
 
 /// Configuration key and value.
@@ -85,7 +86,8 @@ impl DecisionBuilder<'_, '_> {
         colliding_topics.filter(|(key, _)| new.contains(key)).collect()
     }
 
-    /// Checks a topic and returns its records, without adding them: the request may only validate.
+    /// Validates a topic and returns its records. It does not add them, because the request may be
+    /// `validate_only`.
     fn plan(
         &mut self,
         topic: &CreatableTopic,
@@ -160,7 +162,8 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    /// Returns the id of a new topic, and the first epoch of its partitions.
+    /// Returns the id of a new topic and the initial epoch of its partitions. These are a random id and 0,
+    /// unless the request restores a deleted topic ([`Undelete`]).
     fn identity(&mut self, topic: &CreatableTopic) -> Result<(TopicId, i32), ApiError> {
         let Some(Undelete { topic_id, epoch }) = Undelete::of(topic) else {
             return Ok((self.new_topic_id(), 0));
@@ -169,12 +172,13 @@ impl DecisionBuilder<'_, '_> {
         let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         let is_planned = |fact: &Fact| matches!(fact, Fact::Record(MetadataRecord::Topic(_), _));
         if self.facts.iter().any(is_planned) {
-            return refuse("A topic that is brought back must be the first of its request.".to_owned());
+            return refuse("A topic that is restored must come first in its request.".to_owned());
         }
         if id.is_zero() || id == TopicId::METADATA || self.image().topic_by_id(id).is_some() {
             return refuse(format!("The topic id {id} is in use."));
         }
-        // A stopped broker counts too: Kafka loses a topic whose deletion and return it replays together.
+        // A stopped broker counts too, because Kafka loses a topic whose deletion and restoration it replays
+        // together.
         if let Some(broker) = self.image().brokers.values().find(|broker| !broker.runs_ottla()) {
             return refuse(format!(
                 "Broker {} runs Kafka, which could lose the topic again. Move that broker to Ottla, or \
@@ -298,14 +302,14 @@ fn described(overrides: &Overrides, defaults: &[CreatableTopicConfigs]) -> Vec<C
             .with_config_source(ConfigSource::DynamicTopic as i8);
         match entries.binary_search_by(|entry| entry.name.as_str().cmp(own.name.as_str())) {
             Ok(at) => entries[at] = own,
-            // An internal key is only shown if it is set.
+            // An internal config is listed only if it is set.
             Err(at) => entries.insert(at, own),
         }
     }
     entries
 }
 
-/// Returns the configuration of a topic without own values, ordered by name. New topics share it.
+/// Returns the configuration of a topic without overrides, ordered by name. All topics of a request share it.
 fn defaults(layers: &Layers) -> Vec<CreatableTopicConfigs> {
     let entry = |entry: ottla_config::ConfigEntry| {
         CreatableTopicConfigs::default()
@@ -318,8 +322,9 @@ fn defaults(layers: &Layers) -> Vec<CreatableTopicConfigs> {
     describe_topic(&Overrides::new(), layers).into_iter().map(entry).collect()
 }
 
-/// Returns the highest layer that sets the default of a topic key. As in Kafka, a broker key with another
-/// unit counts here, such as `log.retention.hours`. DescribeConfigs calls such a value a default.
+/// Returns the source of a topic config's default: the layer with the highest precedence that sets it. As in
+/// Kafka, a broker setting with another unit, such as `log.retention.hours`, counts here, whereas
+/// DescribeConfigs reports such a value as a default.
 fn source_of_default(key: &str, layers: &Layers) -> ConfigSource {
     let names = of_topic_key(key).map(of_broker_key).unwrap_or_default();
     if names.iter().any(|name| layers.broker.contains_key(*name)) {

@@ -1,4 +1,5 @@
-//! Refuses changes that would make the brokers lose their own state. Kafka allows these changes.
+//! Refuses changes of internal topics that would make the brokers lose the state that they store there. Kafka
+//! allows these changes.
 
 use ottla_metadata::ConfigValues;
 use ottla_types::{ApiError, ErrorCode, REMOTE_METADATA_TOPIC, fixed_topic_configs, is_protected_topic};
@@ -26,16 +27,16 @@ fn refuse_if_protected(topic: &str, reason: &str) -> Result<(), ApiError> {
 
 /// Checks the configs of a new topic.
 ///
-/// A broker of Kafka creates `__remote_log_metadata` with the retention from its file. After a refusal, its
-/// tiered storage would never start.
+/// Any `retention.ms` is accepted for `__remote_log_metadata`, because a Kafka broker creates that topic with
+/// the retention from its configuration file, and its tiered storage would never start if that were refused.
 pub(super) fn check_first_configs(topic: &str, values: &ConfigValues) -> Result<(), ApiError> {
     let mut accepted = values.clone();
     accepted.retain(|key, _| topic == REMOTE_METADATA_TOPIC && **key == *"retention.ms");
     check_fixed_configs(topic, &accepted, values)
 }
 
-/// Refuses other values for the fixed configs of a topic. A value that Kafka has accepted earlier may stay,
-/// because replicas ignore it.
+/// Refuses changes of the configs that must have a fixed value in an internal topic. A different value that
+/// Kafka accepted earlier may stay, because replicas ignore it.
 pub(crate) fn check_fixed_configs(
     topic: &str,
     before: &ConfigValues,

@@ -1,5 +1,6 @@
-//! Golden scripts: commands in, metadata records and answers out. `UPDATE_GOLDENFILES=1` rewrites them. Their
-//! contents were compared with the records and responses of Apache Kafka 4.4.0.
+//! Golden scripts, which send commands to the controller and compare its metadata records and responses with
+//! the expected output. `UPDATE_GOLDENFILES=1` rewrites them. Their contents were compared with the records
+//! and responses of Apache Kafka 4.4.0.
 
 use std::{error::Error, fmt::Write, sync::Arc};
 
@@ -31,7 +32,7 @@ struct Runner {
     soft: SoftState,
     now: Millis,
     seed: u64,
-    /// True if the output is the audit log, instead of records and answers.
+    /// True if the output is the audit log, instead of records and responses.
     shows_audit: bool,
 }
 
@@ -71,7 +72,7 @@ impl Runner {
         Self { state, soft, now: Millis(0), seed: 1, shows_audit: false }
     }
 
-    /// Decides and applies a command, and writes its records and answers to `out`.
+    /// Decides and applies a command, and writes its records and responses to `out`.
     fn decide_and_apply(&mut self, command: Command, out: &mut String) {
         let seed = &mut self.seed;
         let mut rng = || {
@@ -195,8 +196,8 @@ impl Runner {
         ))
     }
 
-    /// Reads `log=END` and `broken=true`: a report about each partition without a leader. A heartbeat without
-    /// `log` is one of Kafka.
+    /// Builds a log report for each leaderless partition from the arguments `log=END` and `broken=true`. A
+    /// heartbeat without `log` has no reports, like one from a Kafka broker.
     fn reports(&self, args: &mut ArgumentConsumer<'_>) -> Result<Option<Bytes>, Box<dyn Error>> {
         let Some(end) = key(args, "log")? else { return Ok(None) };
         let loss = key(args, "broken")?.unwrap_or(false).then_some(Loss::End);
@@ -372,7 +373,8 @@ impl goldenscript::Runner for Runner {
 
     fn run(&mut self, line: &Line, _: &goldenscript::Context) -> Result<String, Box<dyn Error>> {
         let mut args = line.consume_args();
-        // `as=USER` charges the user's quota. `old=true` stands for a client that does not know the error.
+        // `as=USER` charges the user's quota. `old=true` simulates a client that does not know
+        // THROTTLING_QUOTA_EXCEEDED.
         let payer = args.take_key("as").map(str::to_owned);
         // `by=USER` names the sender for the audit log.
         let sender = args.take_key("by").map(Principal::user);
@@ -394,7 +396,7 @@ impl goldenscript::Runner for Runner {
                 return Ok(out);
             }
             "configured" => {
-                // Sets keys as if the node had been started with them.
+                // Sets static configs as if the node had been started with them.
                 let mut settings = Settings::clone(&self.state.settings);
                 let mut config = ottla_config::Settings::clone(&settings.config.layers.fixed);
                 while let Some((name, value)) = args.next_key() {

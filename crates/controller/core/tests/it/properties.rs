@@ -79,7 +79,7 @@ fn text(s: &str) -> StrBytes {
     StrBytes::from_string(s.to_owned())
 }
 
-/// Returns a log dir of a broker. Every broker has two.
+/// Returns a log directory of a broker. Every broker has two.
 fn dir(id: i32, second: bool) -> Uuid {
     Uuid::from_u128(1000 + u128::from(id.unsigned_abs()) * 2 + u128::from(second))
 }

@@ -1,8 +1,8 @@
 //! Sends requests to the active controller, on this node or another one.
 //!
-//! If this node is the active controller, a request needs no connection. Otherwise the request goes to the
-//! active controller's listener. If the controller is not active any more, this node tries the next one until
-//! the time limit.
+//! If this node is the active controller, the request is submitted directly, without a connection. Otherwise
+//! it is sent to the active controller's listener. If that controller is no longer active, the request is
+//! retried on its successor until the channel's timeout expires.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,12 +20,12 @@ use super::{
 };
 use crate::quorum::Quorum;
 
-/// Wait before the next attempt, unless another controller becomes active sooner.
+/// Delay before a retry, unless another controller becomes active sooner.
 pub(super) const RETRY: Duration = Duration::from_millis(20);
-/// Maximum size of the buffers that are kept for later large responses, in bytes. Further buffers are freed.
+/// Maximum size in bytes of the buffers that are kept for reuse by large responses. The rest are freed.
 const KEPT_BUFFERS: usize = 4 << 20;
 
-/// Parts that [`ActiveController`] needs to find the active controller.
+/// The components that [`ActiveController`] needs to find the active controller.
 pub struct ControllerAccess {
     /// Id of this node.
     pub node_id: NodeId,
@@ -41,7 +41,7 @@ pub struct ControllerAccess {
     pub newest: Arc<ImageCell>,
     /// Returns the level of `kraft.version`.
     pub kraft_version: KRaftVersion,
-    /// Counters of this node.
+    /// Metrics of this node.
     pub metrics: Arc<Metrics>,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Inner {
     connections: Connections<Channel>,
 }
 
-/// A request for the active controller. After the answer `NOT_CONTROLLER`, the request is sent again.
+/// A request for the active controller, which is retried if the response is `NOT_CONTROLLER`.
 pub trait Question: Send + Sync + 'static {
     /// The response.
     type Answer: Send + 'static;
@@ -66,13 +66,13 @@ pub trait Question: Send + Sync + 'static {
     /// The connection that the request uses.
     fn channel(&self) -> Channel;
 
-    /// True if the response waits until this node's image has the change.
+    /// True if the response must be delayed until this node's image reflects the change.
     fn changes_metadata(&self) -> bool;
 
-    /// Asks this node's controller, which gets the request before this method returns.
+    /// Submits the request to this node's controller. It is queued before this method returns.
     fn ask_here(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>>;
 
-    /// Asks the controller on another node. The inner error is the controller's.
+    /// Sends the request to the controller on another node. The inner error comes from that controller.
     fn ask_peer(
         &self,
         peer: &Peer,
@@ -87,20 +87,22 @@ impl ActiveController {
         Self(Arc::new(Inner { access, connections }))
     }
 
-    /// Returns the parts that this sender was created with.
+    /// Returns the components that this sender was created with.
     #[must_use]
     pub fn access(&self) -> &ControllerAccess {
         &self.0.access
     }
 
-    /// Closes the connections to other controllers. The active controller then knows that this broker has
+    /// Closes the connections to other controllers, which tells the active controller that this broker has
     /// stopped.
     pub fn close(&self) {
         self.0.connections.retain(|_| false);
     }
 
-    /// Asks until an active controller answers. If this node is the active controller, it gets the request
-    /// before this method returns. So requests keep the order of the calls.
+    /// Sends a request, and retries until an active controller responds.
+    ///
+    /// If this node is the active controller, the request is queued before this method returns, so that
+    /// requests are processed in the order of the calls.
     ///
     /// # Errors
     /// `NOT_CONTROLLER` if no active controller was found in time. `REQUEST_TIMED_OUT` if the controller did
@@ -148,7 +150,7 @@ impl Inner {
                         biased;
                         answer = timeout_at(search.deadline, question.ask_peer(&peer)) => answer,
                         () = search.replaced(address.id) => {
-                            // Later requests must not wait behind this one.
+                            // Close the connection, so that later requests do not queue up behind this one.
                             peer.close();
                             continue;
                         }
@@ -169,7 +171,7 @@ impl Inner {
     }
 }
 
-/// Returns the code for a request without a response. `NOT_CONTROLLER` means that another attempt may
+/// Returns the error code for a request that got no response. `NOT_CONTROLLER` means that a retry may
 /// succeed.
 fn code_of(address: &ControllerAddress, error: &PeerError) -> ErrorCode {
     let ControllerAddress { id, host, port } = address;

@@ -1,8 +1,8 @@
 //! Waits until this node has applied a change that the active controller has confirmed.
 //!
-//! The answer of another node does not contain the change's offset in the metadata log. So this node then
-//! requests the log's high watermark, which is above the change, and waits until its image has every record
-//! below.
+//! A client should see its own change on the node that forwarded it, but the controller's response does not
+//! contain the change's offset in the metadata log. This node therefore requests the log's high watermark,
+//! which is above the change, and waits until its image has every record below that offset.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,18 +23,19 @@ use super::{
     search::Search,
 };
 
-/// Longest wait for a change to reach this node. After that, the client is answered though this node's image
-/// lacks the change.
+/// Maximum wait for a change to be replicated to this node. After that, the client gets its response even
+/// though this node's image lacks the change.
 const LAG: Duration = Duration::from_secs(1);
-/// Longest wait for this node to apply a forwarded change that has reached it. It ends before the timeouts of
-/// clients, so that they can change the cluster through a broker whose disk hangs.
+/// Maximum wait for this node to apply a forwarded change once it has been replicated here. It is shorter
+/// than the timeouts of clients, so that they can still change the cluster through a broker whose disk hangs.
 const APPLYING: Duration = Duration::from_secs(20);
 
 impl ActiveController {
-    /// Waits until this node's image has everything that is committed now. False if the controller refuses to
-    /// name its high watermark. The caller must limit the time.
+    /// Waits until this node's image has everything that is committed now. Returns false if the controller
+    /// refuses to report its high watermark. The caller must apply a timeout.
     ///
-    /// A replaced controller may answer until the quorum's timeouts are over. It lacks the newest records.
+    /// A deposed controller may keep responding until the quorum's timeouts expire, and its high watermark
+    /// then does not cover the newest records.
     pub async fn catch_up(&self) -> bool {
         self.0.reach_high_watermark(&self.0.access.image).await
     }
@@ -49,8 +50,8 @@ impl Inner {
         true
     }
 
-    /// Waits until this node has applied all committed records that it has now. Its own controller publishes
-    /// them before it answers.
+    /// Waits until this node has applied all the committed records that it has received so far. This includes
+    /// a change made by the local controller, which publishes the records before it responds.
     pub(super) fn apply_newest(&self) -> BoxFuture<'_, ()> {
         let offset = self.access.newest.load().position.offset;
         let mut applied = self.access.image.watch();
@@ -108,7 +109,7 @@ fn request() -> DescribeQuorumRequest {
 fn high_watermark_in(answer: &DescribeQuorumResponse) -> Result<Offset, ErrorCode> {
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     match (ErrorCode(answer.error_code), partition) {
-        // A new controller of Kafka does not know its high watermark yet.
+        // A newly elected Kafka controller does not know its high watermark yet.
         (ErrorCode::NONE, Some(partition)) if partition.error_code == 0 && partition.high_watermark < 0 => {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
         }

@@ -1,38 +1,39 @@
-//! The connections to the active controller, and their time limits.
+//! The connections to the active controller, and their timeouts.
 
 use std::time::Duration;
 
-/// Longest time to try registrations and heartbeats. After that, the caller sends a new request.
+/// How long registrations and heartbeats are retried. After that, the caller sends a new request.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest time to try any other request. Requests of clients have limits of their own, usually shorter.
+/// How long any other request is retried. Client requests also have their own timeouts, usually shorter ones.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Connections to the active controller. Responses come in the order of the requests, so urgent requests have
-/// a connection of their own.
+/// Selects one of the connections to the active controller. Responses arrive in request order, so urgent
+/// requests need a connection of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Channel {
-    /// Registration and heartbeats: they keep this node in the cluster.
+    /// Registration and heartbeats, which keep this node in the cluster.
     Membership,
-    /// In-sync sets, log dirs and producer ids: they keep this node's partitions working.
+    /// ISR changes, log directory assignments and producer ids, which keep this node's partitions working.
     Partitions,
-    /// Requests of clients.
+    /// Requests on behalf of clients.
     Clients,
-    /// The creation of topics for coordinators, and the schema registry's notes. If the quota of this node is
-    /// used up, the controller delays this connection.
+    /// Creation of topics for coordinators, and state updates of the schema registry. The controller
+    /// throttles this connection if this node exceeds its quota.
     Topics,
-    /// Questions of the console. A controller of Kafka closes this connection, because it does not know them.
+    /// Queries of the console. A Kafka controller does not support them, and closes this connection.
     Console,
 }
 
 impl Channel {
-    /// Returns the time limit of all attempts together.
+    /// Returns the total timeout, including retries.
     pub(super) fn timeout(self) -> Duration {
         if self == Self::Membership { MEMBERSHIP_TIMEOUT } else { TIMEOUT }
     }
 
-    /// Returns the time limit of one attempt. The attempt for a client may use the time of all attempts,
-    /// because a repeated request could take effect twice. After the limit, the connection is closed.
-    /// Otherwise later requests would wait behind the unanswered one.
+    /// Returns the timeout of one attempt. When it expires, the connection is closed, because later requests
+    /// would otherwise queue up behind the unanswered one.
+    ///
+    /// An attempt on behalf of a client may use the total timeout, because a retry could take effect twice.
     pub(super) fn attempt_timeout(self) -> Duration {
         match self {
             Self::Membership => self.timeout() * 3 / 4,

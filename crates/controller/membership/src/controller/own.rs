@@ -1,4 +1,4 @@
-//! Requests that this node sends to the active controller for itself.
+//! Requests that this node sends to the active controller on its own behalf, not for a client.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -24,10 +24,10 @@ use tokio::time::timeout;
 use super::{ActiveController, Channel, Question};
 use crate::quorum::{Quorum, submit};
 
-/// Milliseconds that the controller may take to create a topic. Then the request fails.
+/// Timeout in milliseconds for the controller to create a topic.
 const CREATION_MS: i32 = 15_000;
 
-/// A request that this node sends for itself.
+/// A request that this node sends on its own behalf.
 pub trait OwnRequest:
     Request<Response: ErrorCodes + Send + 'static>
     + Ask<Controller, Answer = <Self as Request>::Response>
@@ -80,7 +80,7 @@ impl ActiveController {
         }))
     }
 
-    /// Makes all these writes of Ottla's own state or none, and waits until this node's metadata has them.
+    /// Applies these writes to Ottla's own state atomically, and waits until this node's metadata has them.
     ///
     /// # Errors
     /// INVALID_UPDATE_VERSION if a key has changed since it was read, and REQUEST_TIMED_OUT after `limit`.
@@ -99,7 +99,7 @@ impl ActiveController {
         }))
     }
 
-    /// Sends a request of this node itself.
+    /// Sends a request on this node's own behalf.
     ///
     /// # Errors
     /// Those of [`find_answer`](Self::find_answer).
@@ -127,7 +127,7 @@ impl ControllerLink for ActiveController {
     }
 }
 
-/// A request of this node itself.
+/// Adapts an [`OwnRequest`] to [`Question`].
 struct Own<R>(R);
 
 impl<R: OwnRequest> Question for Own<R> {
@@ -159,8 +159,8 @@ pub fn has_not_controller(response: &impl ErrorCodes) -> bool {
     elsewhere
 }
 
-/// True if the code says that another node is the active controller. Requests about the quorum call it the
-/// leader.
+/// True if the code means that another node is the active controller. The quorum's APIs use
+/// `NOT_LEADER_OR_FOLLOWER` for that.
 pub fn is_not_controller(code: i16) -> bool {
     [ErrorCode::NOT_CONTROLLER, ErrorCode::NOT_LEADER_OR_FOLLOWER].contains(&ErrorCode(code))
 }

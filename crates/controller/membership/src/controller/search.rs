@@ -1,4 +1,6 @@
-//! Follows the active controller while one request looks for it. This code is the same for all request types.
+//! Tracks which controller is active across the retries of one request.
+//!
+//! This code does not depend on the request type, so all types share it.
 
 use std::time::Duration;
 
@@ -17,11 +19,11 @@ use super::{
 };
 use crate::quorum::Quorum;
 
-/// Time in which a replaced controller may still answer a client's request. After this time, the request goes
-/// to the successor, although it may have taken effect. Kafka does the same after a lost connection.
+/// How long a deposed controller may still respond to a client's request. After that, the request is sent to
+/// the successor although it may already have taken effect, as Kafka does after a lost connection.
 const LAST_ANSWER: Duration = Duration::from_millis(250);
 
-/// The receiver of the next attempt.
+/// The destination of the next attempt.
 pub(super) enum Target<'a> {
     /// This node is the active controller.
     Here(&'a dyn Quorum),
@@ -31,11 +33,11 @@ pub(super) enum Target<'a> {
     Unknown,
 }
 
-/// The attempts of one request.
+/// The retry state of one request.
 pub(super) struct Search<'a> {
     inner: &'a Inner,
     channel: Channel,
-    /// End of all attempts.
+    /// Deadline for all attempts.
     pub(super) deadline: Instant,
     leader: watch::Receiver<Option<ControllerAddress>>,
     status: Option<watch::Receiver<Status>>,
@@ -48,14 +50,14 @@ impl<'a> Search<'a> {
         Self { inner, channel, deadline, leader: inner.access.leader.clone(), status }
     }
 
-    /// Returns the receiver of the next attempt, or `NOT_CONTROLLER` if no attempt can succeed any more.
+    /// Returns the destination of the next attempt, or `NOT_CONTROLLER` if no attempt can succeed any more.
     pub(super) fn target(&mut self) -> Result<Target<'a>, ErrorCode> {
         let address = self.leader.borrow_and_update().clone();
         if let Some(status) = &mut self.status {
             status.borrow_and_update();
         }
         if let Some(quorum) = self.inner.active_quorum() {
-            // The quorum's task has ended, so nothing changes its status any more.
+            // Fail if the quorum's driver has stopped, because its status will never change again.
             quorum.status().has_changed().map_err(|_| ErrorCode::NOT_CONTROLLER)?;
             return Ok(Target::Here(&**quorum));
         }
@@ -66,8 +68,8 @@ impl<'a> Search<'a> {
         Ok(Target::Peer(address, peer))
     }
 
-    /// Returns when another controller than `asked` is active. A time without any active controller does not
-    /// count, because `asked` may win the election.
+    /// Completes when a controller other than `asked` is active. A period without an active controller does
+    /// not count, because `asked` may win the election.
     pub(super) fn replaced(&mut self, asked: NodeId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             while self.leader.borrow_and_update().as_ref().is_none_or(|leader| leader.id == asked)

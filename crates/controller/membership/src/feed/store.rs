@@ -18,17 +18,17 @@ use ottla_records::{Batch, batches_lenient};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 use tracing::{info, warn};
 
-/// Result of checking a controller's data. The error says why the data was refused. Refused data is not
-/// stored. Failures of this node's disk are reported separately.
+/// The result of validating data from a controller. The error says why the data was rejected, in which case
+/// it is not stored. Failures of this node's disk are reported separately.
 pub(super) type Accepted = Result<(), String>;
 
-/// Files of an observer, and their contents as an image.
+/// An observer's files, and the image that is built from them.
 pub(super) struct Store {
     log: SegmentLog,
     dir: PathBuf,
     applied: Applied,
     snapshot: Option<SnapshotId>,
-    /// The bytes so far of a snapshot that a controller sends.
+    /// The bytes received so far of a snapshot that is being downloaded.
     download: Vec<u8>,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     snapshot_bytes: u64,
@@ -53,13 +53,13 @@ struct Applied {
 /// Maximum number of records in one batch of a snapshot.
 const SNAPSHOT_BATCH: usize = 1000;
 
-/// Bytes of appended records between two syncs of the log. After a crash of the machine, the node fetches the
-/// lost records again.
+/// Number of appended bytes after which the log is synced. If the machine crashes, the node fetches the lost
+/// records again.
 const SYNC_BYTES: usize = 1 << 20;
 
 impl Store {
-    /// Loads the newest intact snapshot into the image. Later records of the log are applied after
-    /// a controller has sent the high watermark.
+    /// Loads the newest intact snapshot into the image. The records after it are not applied until a
+    /// controller has sent the high watermark, because they may be uncommitted.
     pub(super) fn open(log: SegmentLog, snapshot_bytes: u64, errors: Arc<Counter>) -> Result<Self> {
         let dir = log.path();
         let applied = Applied { errors, ..Applied::default() };
@@ -85,7 +85,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Truncates the log at the first damaged batch. The node fetches the rest again.
+    /// Truncates the log at the first corrupt batch, so that the node fetches the remainder again.
     fn truncate_damage(&mut self) -> Result<()> {
         let mut next = self.applied.next;
         let start = self.log.start();
@@ -96,7 +96,7 @@ impl Store {
                 return Err(damaged("offsets decrease".into()));
             }
             if batch.header.base_offset > next.max(start) {
-                return Err(damaged("a segment is missing or cut".into()));
+                return Err(damaged("a segment is missing or truncated".into()));
             }
             next = batch.header.next_offset();
             Ok(())
@@ -105,9 +105,10 @@ impl Store {
             Ok(()) => Ok(()),
             Err(RaftError::Damaged { offset, why }) => {
                 warn!(
-                    "The metadata log is damaged at offset {offset} ({why}). This node fetches it again from there"
+                    "The metadata log is corrupt at offset {offset} ({why}). This node fetches it again \
+                     from there"
                 );
-                self.log.truncate(offset).context("Truncating the damaged metadata log")
+                self.log.truncate(offset).context("Truncating the corrupt metadata log")
             }
             Err(fault) => Err(fault.into()),
         }
@@ -135,7 +136,7 @@ impl Store {
         self.applied.quorum.kraft_version
     }
 
-    /// Appends batches of a leader. Skips incomplete batches and those that the log has already.
+    /// Appends batches from a leader, skipping incomplete ones and those that are already in the log.
     pub(super) fn append(&mut self, records: Bytes) -> Result<Accepted> {
         let mut stamped = Vec::new();
         let mut end = self.log.end();
@@ -148,7 +149,7 @@ impl Store {
                 continue;
             }
             if let Err(e) = batch.verify_crc() {
-                return Ok(Err(format!("The controller sent a damaged batch: {e}")));
+                return Ok(Err(format!("The controller sent a corrupt batch: {e}")));
             }
             if batch.header.base_offset != end {
                 let base = batch.header.base_offset;
@@ -200,7 +201,8 @@ impl Store {
     fn write_snapshot(&mut self) -> Result<()> {
         let Applied { image, quorum, next, .. } = &self.applied;
         let id = SnapshotId { end_offset: *next, epoch: image.position.epoch };
-        // The time of the last record. With the current time, equal records would give different snapshots.
+        // Use the timestamp of the last record instead of the current time, so that the same records always
+        // produce the same snapshot.
         let at: Millis = image.position.timestamp;
         let facts = image.snapshot();
         let batches = facts.chunks(SNAPSHOT_BATCH).map(|facts| records::encode(facts, at));
@@ -217,8 +219,7 @@ impl Store {
         Ok(())
     }
 
-    /// Truncates the log where it differs from the leader's. In the leader's log, `epoch` ends at offset
-    /// `end`.
+    /// Truncates the log where it diverges from the leader's log, in which `epoch` ends at offset `end`.
     pub(super) fn truncate(&mut self, epoch: LeaderEpoch, end: Offset) -> Result<Accepted> {
         let log_end = self.log.end();
         let to = truncation_offset(&self.log.reader().epochs(), log_end, epoch, end);
@@ -229,8 +230,8 @@ impl Store {
                 self.applied.next
             )));
         }
-        // If the leader's answer removes no record, the next answer would be the same. To avoid an endless
-        // loop, remove all records that are not applied, and fetch them again.
+        // If this truncation removed no record, the leader's next response would be the same. To avoid an
+        // endless loop, remove all unapplied records and fetch them again.
         let to = if to >= log_end { self.applied.next.max(self.log.start()) } else { to };
         info!(
             "Truncating the metadata log from offset {log_end} to {to}: the leader's epoch {epoch} ends at {end}"
@@ -249,8 +250,8 @@ impl Store {
         self.download.clear();
     }
 
-    /// Appends bytes to the unfinished snapshot. After the last ones, the snapshot replaces the image and the
-    /// log.
+    /// Appends bytes to the snapshot that is being downloaded. Once it is complete, it replaces the image and
+    /// the log.
     pub(super) fn append_to_snapshot(
         &mut self,
         id: SnapshotId,
@@ -267,7 +268,7 @@ impl Store {
             Ok(applied) => applied,
             Err(e) => return Ok(Err(format!("The controller sent a snapshot that cannot be read: {e}"))),
         };
-        // Without the file, the next start fetches a snapshot again.
+        // If the disk is too full for the file, the node fetches a snapshot again at its next startup.
         self.save(id, &[whole])?;
         self.log.reset(id.end_offset)?;
         self.applied = applied;
@@ -276,7 +277,7 @@ impl Store {
         Ok(Ok(()))
     }
 
-    /// Loads the newest intact snapshot, if there is one. Renames the damaged ones.
+    /// Loads the newest intact snapshot, if there is one, and renames any corrupt ones that are newer.
     fn load_snapshot(&mut self) -> Result<()> {
         while let Some(id) = checkpoint::newest(&self.dir)? {
             let batches = match checkpoint::read(&self.dir, id) {

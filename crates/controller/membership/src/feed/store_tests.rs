@@ -1,4 +1,4 @@
-//! Tests of the observer's files: restarts, snapshots, truncation, damage.
+//! Tests of the observer's files: restarts, snapshots, truncation and corruption.
 
 use std::{path::Path, sync::Arc};
 
@@ -46,7 +46,7 @@ fn applies_records_after_a_restart_when_they_are_committed() {
     let mut store = open(dir.path(), u64::MAX);
     store.append(batch(0, 1, "a")).expect("the disk works").expect("appended");
     store.append(batch(1, 1, "b")).expect("the disk works").expect("appended");
-    // The same batch again, as after a lost answer.
+    // The same batch again, as after a lost response.
     store.append(batch(1, 1, "b")).expect("the disk works").expect("skipped");
     assert!(store.apply_to(1).expect("applied"));
     assert!(!store.apply_to(1).expect("nothing to do"));
@@ -188,7 +188,7 @@ fn refuses_damaged_batches_and_gaps() {
     *damaged.last_mut().expect("not empty") ^= 1;
     assert!(store.append(damaged.into()).expect("the disk works").is_err());
     assert!(store.append(batch(5, 1, "gap")).expect("the disk works").is_err());
-    // A limit on bytes can cut a batch in two. The next answer has the whole batch.
+    // A size limit can cut off the last batch of a response. The next response has the complete batch.
     let whole = batch(0, 1, "a");
     store.append(whole.slice(..whole.len() - 3)).expect("the disk works").expect("skipped");
     assert_eq!(store.end().offset, 0);

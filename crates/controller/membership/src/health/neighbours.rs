@@ -1,13 +1,13 @@
-//! Watches the other brokers, over one connection to each.
+//! Monitors the other brokers over one connection to each.
 //!
-//! A process that ends closes its connections, so this broker notices at once that another one was killed.
-//! Clients' requests for the new leaders then wait for the controller's decision. Requests
-//! may also come before this broker has noticed the loss. So they first wait until the other broker has
-//! answered a probe over this connection.
+//! The connections of a process are closed when it exits, so this broker notices immediately that another one
+//! was killed. Client requests for the new leaders are then delayed until the controller has handled the
+//! loss. Because such a request may arrive before this broker has noticed the loss, it first waits until the
+//! other broker has responded to a probe on this connection.
 //!
-//! Only the controller fences brokers, and it watches them itself (see [`presence`](crate::presence)). A
-//! process that hangs, or that the network cuts off, closes no connection. Such a broker is fenced when its
-//! session expires.
+//! Only the controller fences brokers, and it monitors them itself (see [`presence`](crate::presence)). A
+//! process that hangs or is isolated by a network partition closes no connection, so it is not fenced until
+//! its session expires.
 
 use std::{io::ErrorKind, pin::pin, sync::Arc, time::Duration};
 
@@ -22,16 +22,16 @@ use super::{PeerHealth, ProbedConnection, Process};
 
 /// Timeout for connecting.
 const SETUP: Duration = Duration::from_secs(5);
-/// Wait before the next attempt to connect.
+/// Delay before the next attempt to connect.
 const RETRY: Duration = Duration::from_millis(200);
-/// Longest time that requests wait for the answer to a probe. A killed process closes its connections within
-/// this time.
+/// Maximum time that requests wait for the response to a probe. The connections of a killed process are
+/// closed within this time.
 const PROBE: Duration = Duration::from_millis(10);
-/// Time between probes of a broker that answered too late or refused the login. Requests do not wait for
-/// these probes. After an answer in time, requests wait for probes of this broker again.
+/// Interval between probes of a broker that responded too late or rejected authentication. Requests do not
+/// wait for such a broker until it responds in time again.
 const SLOW_PROBE: Duration = Duration::from_secs(1);
-/// Maximum duration of a short connection. The broker may have refused such a connection, for example because
-/// of a limit on connections. After three short connections, the next attempt waits.
+/// A connection that ends within this time counts as short-lived: the broker may have refused it, for example
+/// because of a connection limit. After three in a row, reconnecting is delayed.
 const SHORT: Duration = Duration::from_secs(1);
 
 /// Starts to watch the other brokers in the image. `listener` is the name of the inter-broker listener, and
@@ -50,8 +50,8 @@ pub fn start(node_id: NodeId, listener: &str, peers: PeerOptions, health: &Arc<P
     })
 }
 
-/// A broker that a task watches. The task itself must end the loss, because an aborted task runs until its
-/// next wait, and may report the loss again.
+/// A broker that a task is monitoring. Dropping this value clears the broker's missing state. The task itself
+/// must do that, because an aborted task runs until its next await and could report the loss again.
 struct Watched {
     health: Arc<PeerHealth>,
     process: Process,
@@ -62,8 +62,8 @@ impl Drop for Watched {
     fn drop(&mut self) {
         let (id, epoch) = self.process;
         let is_fenced = self.health.image.load().broker(id).is_some_and(|it| it.epoch == epoch && it.fenced);
-        // Responses may still list a broker that refuses connections, because clients notice at once that it
-        // is gone. They must not list a broker that hangs, because clients would wait for it.
+        // Responses may keep listing a broker that refuses connections, because clients notice immediately
+        // that it is gone. They must not list a broker that hangs, because clients would wait for it.
         if is_fenced && !self.is_connected {
             self.health.gone(self.process);
         }
@@ -71,12 +71,12 @@ impl Drop for Watched {
     }
 }
 
-/// Keeps a connection to a broker, and notes when it is lost.
+/// Maintains a connection to a broker, and records when it is lost.
 async fn keep_connected(mut watched: Watched, at: Endpoint, peers: PeerOptions) {
     let health = watched.health.clone();
     let process @ (id, _) = watched.process;
     let mut short = 0;
-    // True if the broker has closed a connection in order, and has not answered since.
+    // True if the broker has closed a connection in an orderly way, and has not responded since.
     let mut has_closed = false;
     loop {
         match contact(Some(PeerId::Broker(id)), &at.host, at.port, SETUP, &peers).await {
@@ -90,8 +90,8 @@ async fn keep_connected(mut watched: Watched, at: Endpoint, peers: PeerOptions) 
                 };
                 let end = probe_until_end(&mut contact, &connection, alive).await;
                 has_closed |= contact.was_closed_by_peer();
-                // Call this before `connection` is dropped. The requests that wait for a probe then see the
-                // loss, and wait for the controller's decision.
+                // This must happen before `connection` is dropped, so that the requests waiting for a probe
+                // see the loss and go on to wait for the controller's decision.
                 match &end {
                     End::Lost => health.missing(process),
                     End::Refused(_) => health.found(process),
@@ -105,13 +105,13 @@ async fn keep_connected(mut watched: Watched, at: Endpoint, peers: PeerOptions) 
                     continue;
                 }
                 short = if since.elapsed() < SHORT { short + 1 } else { 0 };
-                // The broker may have closed an idle connection, or it is ending and its listener is still
-                // open.
+                // Reconnect immediately. The broker may have closed an idle connection, or it may be exiting
+                // with its listener still open.
                 if short < 3 {
                     continue;
                 }
             }
-            // No process listens, or the process is ending.
+            // No process is listening, or the process is exiting.
             Err(e) if matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
                 health.missing(process);
                 health.update(process, |it| it.has_ended |= has_closed);
@@ -126,15 +126,15 @@ async fn keep_connected(mut watched: Watched, at: Endpoint, peers: PeerOptions) 
 enum End {
     /// The other broker closed the connection. It may be gone.
     Lost,
-    /// The other broker refused the login of this one, for this reason.
+    /// The other broker rejected this broker's authentication, for this reason.
     Refused(PeerError),
     /// The other broker limits the lifetime of connections.
     Expired,
-    /// Another node has answered. That says nothing about the watched broker.
+    /// A different node responded, which says nothing about the monitored broker.
     WrongNode,
 }
 
-/// Sends a probe first, and then one whenever requests wait for it. Calls `alive` after every answer.
+/// Sends an initial probe, and another whenever a request needs one. Calls `alive` after every response.
 async fn probe_until_end(
     contact: &mut Contact,
     connection: &ProbedConnection,
@@ -163,8 +163,8 @@ async fn probe_until_end(
     }
 }
 
-/// Sends one probe and waits for the answer, however long that takes. Returns false if the answer was late:
-/// the network between distant brokers can be slower than [`PROBE`] at all times.
+/// Sends one probe and waits for the response without a timeout, because the latency between distant brokers
+/// can always exceed [`PROBE`]. Returns false if the response was late.
 async fn probe(contact: &mut Contact, connection: &ProbedConnection) -> Result<bool, PeerError> {
     let mut answer = pin!(contact.probe());
     if let Ok(answered) = timeout(PROBE, answer.as_mut()).await {

@@ -1,8 +1,8 @@
 //! This controller's idle connections to the brokers' current processes.
 //!
-//! The end of such a connection tells a process that has ended from a firewall: only the broker's machine
-//! closes it in order. Standby controllers connect, too, because a broker can die together with the active
-//! controller.
+//! A refused connection can mean either a killed process or a firewall. The way in which an idle connection
+//! ends tells them apart, because only the broker's own machine closes it in an orderly way (FIN). Standby
+//! controllers keep these connections too, because a broker can die together with the active controller.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -16,13 +16,14 @@ use super::{PeerHealth, Process};
 
 /// Timeout for connecting to a broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after which a connection is replaced. A listener with TLS closes a silent connection after 30 s.
+/// Age at which a connection is replaced, because a TLS listener closes a silent connection after 30 s.
 const REFRESH: Duration = Duration::from_secs(20);
-/// Time in which a process that is ending closes all its sockets.
+/// Time that an exiting process needs to close all its sockets.
 const ENDING: Duration = Duration::from_millis(500);
-/// Minimum time for which a closed connection is kept, unless a new one succeeds. An election may come first.
+/// Minimum time for which a closed connection is kept as evidence, unless a new one succeeds. A controller
+/// election may have to finish before the evidence is used.
 const KEEP_CLOSED: Duration = Duration::from_secs(10);
-/// Wait after a failed attempt.
+/// Backoff after a failed attempt to connect.
 const BACKOFF: Backoff = Backoff::from_millis(500, 60_000);
 
 /// Keeps a connection to each unfenced broker.
@@ -44,11 +45,11 @@ impl Drop for Forget<'_> {
 
 impl ReachedPorts {
     pub(crate) fn new(listener: Option<String>, options: PeerOptions, health: Arc<PeerHealth>) -> Self {
-        // Nothing is sent over these connections, so they need neither TLS nor a login.
+        // Nothing is sent over these connections, so they need neither TLS nor authentication.
         Self { listener, options: PeerOptions { security: Arc::default(), ..options }, health }
     }
 
-    /// Returns the latest connection to a process. It may have ended.
+    /// Returns the latest connection to a process, which may have been closed.
     pub(crate) fn get(&self, process: Process) -> Option<Arc<Contact>> {
         self.health.table.lock().get(&process)?.idle.clone()
     }
@@ -58,14 +59,14 @@ impl ReachedPorts {
         self.health.update(process, |it| it.idle = None);
     }
 
-    /// Connects to an address, without a lookup.
+    /// Connects to an address without a DNS lookup.
     pub(crate) async fn connect(&self, address: SocketAddr) -> io::Result<Contact> {
         contact(None, &address.ip().to_string(), address.port(), CONNECT_TIMEOUT, &self.options).await
     }
 
-    /// Keeps one task for each unfenced broker of Ottla except `own`.
+    /// Runs one task for each unfenced Ottla broker except `own`.
     pub(crate) async fn follow(self: Arc<Self>, own: NodeId) {
-        // Only Ottla's brokers have this feature.
+        // Only Ottla's brokers support mirrors, so that feature identifies them.
         let start = |broker: &Arc<BrokerRegistration>| {
             broker
                 .knows_mirrors()
@@ -85,7 +86,8 @@ impl ReachedPorts {
                 held_until = Instant::now();
                 backoff.reset();
             } else {
-                // An open connection that cannot be replaced would be closed for its silence.
+                // Drop an open connection that cannot be replaced. The broker would close it for being idle,
+                // which would look as if the process had exited.
                 let is_closed = self.get(process).is_some_and(|old| old.was_closed_by_peer());
                 if !is_closed || held_until.elapsed() > KEEP_CLOSED {
                     self.forget(process);
@@ -95,13 +97,13 @@ impl ReachedPorts {
         }
     }
 
-    /// Replaces the broker's connection, and returns when the next one is due.
+    /// Stores the broker's new connection, and returns when it is time to replace it.
     async fn hold(&self, process: Process, contact: Arc<Contact>) {
         self.health.update(process, |it| it.idle = Some(contact.clone()));
         let began = Instant::now();
         let _ = timeout(REFRESH, contact.lost()).await;
-        // A process that is ending would reset the next connection, and that proves nothing. After a reset,
-        // the wait only limits the rate of connections.
+        // After an orderly close, give the process time to exit, because it would otherwise reset the next
+        // connection, which proves nothing. After a reset, the delay only limits the connection rate.
         let since = if contact.was_closed_by_peer() { Instant::now() } else { began };
         sleep_until(since + ENDING).await;
     }

@@ -1,13 +1,13 @@
 //! Probes: small requests that show whether other brokers are alive.
 //!
-//! After kill -9 of a broker, its clients and the other brokers learn of the loss in the same instant, in any
-//! order. A client may therefore ask a surviving broker for the new leader before that broker has noticed the
-//! loss. So a response that names another broker as a leader waits until that broker has answered a probe.
-//! Only a probe that was sent after the request arrived counts. A dead broker does not answer. Its connection
-//! closes, and the request then waits for the controller's decision (see `responses`).
+//! When a broker is killed with `kill -9`, its clients and the other brokers notice at practically the same
+//! instant, in any order. A client may therefore ask a surviving broker for the new leader before that broker
+//! has noticed the loss. For this reason, a response that names another broker as a leader is delayed until
+//! that broker has responded to a probe sent after the request arrived. If the broker is dead, its connection
+//! closes instead, and the request then waits for the controller's decision (see `responses`).
 //!
-//! Requests share probes: each of the other brokers, the neighbours, has at most one probe in flight. If a
-//! neighbour does not answer in time, requests no longer wait for it, until it answers in time again. So a
+//! Requests share probes, so each of the other brokers (the neighbors) has at most one probe in flight. If a
+//! neighbor does not respond in time, requests stop waiting for it until it responds in time again, so that a
 //! paused or distant broker delays only the first requests.
 
 use std::sync::Arc;
@@ -26,13 +26,13 @@ struct Count {
     wanted: u64,
     /// The last probe that was answered.
     answered: u64,
-    /// True if the neighbour has not answered the last probe in time.
+    /// True if the neighbor has not responded to the last probe in time.
     overdue: bool,
 }
 
 impl Count {
-    /// Requests a new probe and returns its number. An earlier probe proves nothing, because the neighbour
-    /// may have died after its answer.
+    /// Requests a new probe and returns its number. An earlier probe proves nothing, because the neighbor may
+    /// have died after responding to it.
     fn want(&mut self) -> u64 {
         self.wanted = self.sent + 1;
         self.wanted
@@ -57,7 +57,7 @@ impl Count {
     }
 }
 
-/// State of the connection to one neighbour.
+/// Probe state of the connection to one neighbor.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     count: watch::Sender<Count>,
@@ -80,11 +80,11 @@ impl PeerHealth {
     }
 }
 
-/// Sends a probe over each line. Waits until each is answered or overdue, or its connection is lost.
+/// Sends a probe on each connection, and waits until each probe is answered, overdue or disconnected.
 pub(super) async fn probe_all(lines: Vec<Arc<Line>>) {
     let wanted: Vec<_> = lines.iter().map(|line| line.want()).collect();
     for (mut count, probe) in wanted {
-        // A lost connection is overdue, and `lines` keeps the sender alive.
+        // The result can be ignored: a lost connection counts as overdue, and `lines` keeps the sender alive.
         let _ = count.wait_for(|count| count.is_over(probe)).await;
     }
 }
@@ -96,7 +96,7 @@ impl Line {
 
     fn want(&self) -> (watch::Receiver<Count>, u64) {
         let mut probe = 0;
-        // Returns `false`, so that waiting requests are not woken. No probe was answered.
+        // The closure returns `false` so that waiting requests are not woken, since no probe was answered.
         self.count.send_if_modified(|count| {
             probe = count.want();
             false
@@ -106,8 +106,8 @@ impl Line {
     }
 }
 
-/// A connection to a neighbour that answers probes. Drop this value when the connection is lost, after
-/// [`PeerHealth::missing`].
+/// A connection to a neighbor that responds to probes. When the connection is lost, call
+/// [`PeerHealth::missing`] first and then drop this value.
 pub struct ProbedConnection {
     health: Arc<PeerHealth>,
     process: Process,
@@ -130,13 +130,13 @@ impl ProbedConnection {
         }
     }
 
-    /// Records that the neighbour has answered the last probe.
+    /// Records that the neighbor has responded to the last probe.
     pub fn record_answer(&self) {
         self.line.count.send_modify(Count::answer);
     }
 
-    /// Records that the neighbour has not answered in time. Requests wait for probes of this neighbour again
-    /// after it has answered.
+    /// Records that the neighbor has not responded in time. Requests stop waiting for it until the next call
+    /// of [`record_answer`](Self::record_answer).
     pub fn record_timeout(&self) {
         self.line.count.send_modify(|count| count.overdue = true);
     }

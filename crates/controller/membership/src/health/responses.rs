@@ -1,15 +1,16 @@
-//! Lost brokers, and answers that wait for the controller's decision about them (docs/adr/0011).
+//! Delays responses that name a lost broker until the controller has handled the loss (docs/adr/0011).
 //!
-//! When a broker is lost, its clients ask another broker for the new leaders at once. The controller may not
-//! have elected them yet. If the answer names the old leader, some clients ask again only after a second
-//! (librdkafka does). So an answer that would name a lost broker waits for the controller's decision: the
-//! controller fences the broker and elects new leaders. This takes milliseconds, and half a second at most.
-//! The client may also ask before this broker has noticed the loss. Therefore the brokers in an answer are
-//! first probed, see `probes`.
+//! When a broker is lost, its clients immediately ask another broker for the new leaders, which the
+//! controller may not have elected yet. If the response names the old leader, some clients, such as
+//! librdkafka, wait a second before they ask again. Such a response is therefore delayed until the controller
+//! has fenced the broker and elected new leaders, which usually takes milliseconds. The delay is limited to
+//! half a second. Because the client may ask before this broker has noticed the loss, the brokers that a
+//! response names are probed first (see `probes`).
 //!
-//! Answers still list a lost broker for a while, although it leads no partition. If the first answer with the
-//! new leader lacked the old one, librdkafka would ignore the new leader for a second. A broker that has
-//! shut down cleanly is not listed, as in Kafka, because tools that ask every broker would fail.
+//! Responses keep listing a lost broker for a while, although it no longer leads any partition. If the first
+//! response with the new leader omitted the old one, librdkafka would ignore the new leader for a second. As
+//! in Kafka, a broker that has shut down cleanly is not listed, because tools that contact every broker would
+//! fail.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{PeerHealth, Process, probes::probe_all};
 
-/// Longest time that answers wait for the decision about a broker, counted from its loss.
+/// Maximum time that responses wait for the controller's decision about a broker, measured from its loss.
 const DECISION_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl PeerHealth {
@@ -28,19 +29,21 @@ impl PeerHealth {
         // A missing broker may be fenced before `gone` is called.
         let is_lost =
             || self.holds((broker.id, broker.epoch), |it| it.has_just_gone() || it.missing.is_some());
-        // A broker that shuts down may close its connections before this one has read that it is fenced.
+        // A broker that is shutting down may close its connections before this one learns that it is fenced.
         !broker.fenced || (!broker.in_controlled_shutdown && is_lost())
     }
 
-    /// True if an answer has to wait for [`verified`](Self::verified), because it names a broker that may be
-    /// lost. `names` returns true for the brokers in the answer.
+    /// True if a response has to wait for [`verified`](Self::verified), because it names a broker that may be
+    /// lost. `names` returns true for the brokers in the response.
     pub fn is_in_doubt(self: &Arc<Self>, mut names: impl FnMut(NodeId) -> bool) -> bool {
         !self.lines(&mut names).is_empty() || self.decision(&mut names).is_some()
     }
 
-    /// Waits until each broker in an answer has shown that it is alive, or until the controller has decided
-    /// about its loss. Gives up after a timeout. `names` returns true if an answer from this image names this
-    /// broker. Afterwards, the caller must create the answer from the newest image.
+    /// Waits until each broker in a response has shown that it is alive, the controller has handled its loss,
+    /// or a timeout expires.
+    ///
+    /// `names` returns true if a response built from the given image would name the given broker. Afterwards,
+    /// the caller must build the response from the newest image.
     pub async fn verified(self: &Arc<Self>, names: impl Fn(&Image, NodeId) -> bool) {
         let image = self.image.get();
         probe_all(self.lines(|broker| names(&image, broker))).await;
@@ -51,9 +54,9 @@ impl PeerHealth {
         }
     }
 
-    /// Returns a future if an answer would name a missing broker. `concerns` returns true for the brokers in
-    /// the answer. The future ends when the controller has decided about the broker, when the broker answers
-    /// again, or after a timeout.
+    /// Returns a future to wait for if a response would name a missing broker. `concerns` returns true for
+    /// the brokers in the response. The future completes when the controller has handled the loss, when the
+    /// broker responds again, or after a timeout.
     pub fn decision(
         self: &Arc<Self>,
         concerns: &mut dyn FnMut(NodeId) -> bool,
@@ -79,8 +82,8 @@ impl PeerHealth {
         })
     }
 
-    /// Returns the recently lost brokers about which the controller has not decided, each with the end of the
-    /// wait for that.
+    /// Returns the recently lost brokers that the controller has not handled yet, each with the deadline for
+    /// waiting.
     fn awaited_decisions(&self) -> Vec<(NodeId, Instant)> {
         let mut losses: Vec<_> = self
             .table
@@ -88,18 +91,19 @@ impl PeerHealth {
             .iter()
             .filter_map(|(lost, it)| Some((*lost, it.missing? + DECISION_TIMEOUT)))
             .collect();
-        // The second test scans all partitions.
+        // The second condition is checked last because it scans all partitions.
         losses.retain(|(lost, until)| *until > Instant::now() && undecided(&self.image.load(), *lost));
         losses.into_iter().map(|((id, _), until)| (id, until)).collect()
     }
 }
 
-/// True if the controller has not yet fenced, replaced or spared this run of a broker.
+/// True if this run of a broker has not yet been fenced or replaced, and [`is_spared`] does not apply.
 fn undecided(image: &Image, (id, epoch): Process) -> bool {
     image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced) && !is_spared(image, id)
 }
 
-/// True if the broker is the only member of all its in-sync sets. It keeps these until its session ends.
+/// True if the broker is the only member of every ISR that it is in. The controller leaves it in those ISRs
+/// until its session expires.
 fn is_spared(image: &Image, id: NodeId) -> bool {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
     let mut own = partitions.filter(|partition| partition.is_in_sync(id)).peekable();

@@ -4,7 +4,7 @@ use ottla_net::blocking::block_in_place_if;
 use ottla_records::{Batch, BatchError, Batches, RecordView};
 use ottla_types::{LeaderEpoch, Offset};
 
-/// Size of a read in bytes above which its records are not decoded on a worker of the runtime.
+/// Size of a read in bytes above which decoding is moved off the runtime's worker threads.
 const LONG_DECODING: usize = 4 << 10;
 
 /// A reader's position in a partition.
@@ -63,8 +63,8 @@ impl VerifiedBatches {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// Passes the data records from the offset `from` on to `each`, with the base offsets of their batches.
-    /// If the rest of a batch cannot be decoded, `each` receives the reason in place of a record.
+    /// Calls `each` for every data record at or after offset `from`, together with the base offset of its
+    /// batch. If the remainder of a batch cannot be decoded, `each` receives the error instead of a record.
     ///
     /// # Errors
     /// The first error of `each`, which ends the iteration.

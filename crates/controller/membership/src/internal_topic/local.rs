@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::Position;
 
-/// Returns the replica's view if this broker is the leader and its log continues the reader's records.
+/// Returns the replica's view if this broker is the leader and the reader's position is valid in its log.
 ///
 /// # Errors
 /// Those of a Fetch. A diverging log is reported as OFFSET_OUT_OF_RANGE.
@@ -41,7 +41,7 @@ pub async fn wait_for_records(positions: &[(Arc<Replica>, Position)], limit: Dur
 
 /// Batches below the high watermark of a partition that this broker leads.
 pub struct LeaderRead {
-    /// Whole batches, whose checksums are not verified yet.
+    /// Complete batches, whose checksums have not been verified yet.
     pub batches: Bytes,
     /// The offset of the next read. It is beyond the batches if the last records have been removed.
     pub next: Offset,

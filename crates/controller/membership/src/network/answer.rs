@@ -1,4 +1,4 @@
-//! Answers the questions of other nodes and of operators.
+//! Handles OttlaNetwork requests from other nodes and from operators.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::NetworkWatch;
 
-/// Longest wait for the view of a controller. Afterwards, the operator's answer lacks it.
+/// Timeout for fetching a controller's view. After that, the response to the operator omits that view.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of unreachable peers in a view. Further ones are left out.
 const MAX_UNREACHABLE: usize = 1000;
@@ -22,7 +22,7 @@ impl NetworkWatch {
         Box::pin(async move {
             let mut views = vec![self.view()];
             if request.node_id < 0 {
-                // Operators usually reach only the brokers.
+                // Include the controllers' views, because operators can usually reach only the brokers.
                 let controllers = self.other_controllers();
                 let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one)));
                 let answers = join_all(asked).await;

@@ -1,4 +1,4 @@
-//! Tells the operator about the clock, in the log and in metrics.
+//! Reports the state of the clock to the operator, in the log and in metrics.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ottla_types::Millis;
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-/// Milliseconds for which a node may be without the time of others after its start. Then it warns.
+/// Grace period in milliseconds after startup before a node warns that no other node has confirmed its clock.
 const QUIET_MS: i64 = 60_000;
 
 /// The metrics of the clock, as of the last round.
@@ -28,7 +28,7 @@ impl Source for ClockMetrics {
         let shown = *self.0.lock();
         text.gauge("ottla_clock_skew_seconds", "Time by which this machine is ahead of the other nodes")
             .value(shown.skew_ms as f64 / 1000.0);
-        text.gauge("ottla_clock_expiry_paused", "1 if nothing expires, because no other node tells its time")
+        text.gauge("ottla_clock_expiry_paused", "1 if expiry is paused because the clock is unconfirmed")
             .value(u8::from(shown.is_paused));
     }
 }
@@ -50,7 +50,7 @@ impl Notices {
         let old = std::mem::replace(&mut *self.metrics.0.lock(), new);
         if new.is_skewed && !old.is_skewed {
             let effect = match keeper.confirmed() {
-                Some(_) => "This node keeps the cluster's time instead",
+                Some(_) => "This node uses the cluster's time instead",
                 None => "No majority agrees on a time, so data expires by the earliest clock",
             };
             warn!(

@@ -1,4 +1,4 @@
-//! Chooses the nodes whose clocks count, and asks them.
+//! Chooses the nodes that this node compares its clock with (its witnesses), and requests their time.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,21 @@ use ottla_types::{Clock as _, METADATA_TOPIC, Millis, NodeId};
 use super::NetworkWatch;
 use crate::controller::{ActiveController, registered};
 
-/// Maximum number of brokers whose clocks count for one node. The others are not asked.
+/// Maximum number of brokers that one node compares its clock with.
 const MAX_BROKERS: usize = 4;
 
-/// Another node whose clock counts.
+/// Another node that this node compares its clock with.
 pub(super) struct Witness {
     pub(super) id: PeerId,
     peer: Peer,
 }
 
-/// The result of a question for the time.
+/// The result of a request for a node's time.
 pub(super) enum Told {
     Time(Reading),
-    /// The node runs Kafka, and is not the active controller.
+    /// The node runs Kafka and is not the active controller, so it cannot report its time.
     NoTime,
-    /// No usable answer has come.
+    /// There was no usable response.
     Nothing,
 }
 
@@ -65,8 +65,8 @@ impl NetworkWatch {
         witnesses.collect()
     }
 
-    /// Returns the other controllers, and for a broker the brokers with the next ids. A node without the
-    /// broker role has no login for brokers.
+    /// Returns the other controllers and, if this node is a broker, the brokers that follow it in id order. A
+    /// node without the broker role cannot authenticate to brokers.
     pub(super) fn witnesses(&self, controller: &ActiveController) -> Vec<Witness> {
         let config = &self.parts.config;
         let mut all = self.other_controllers();
@@ -94,11 +94,12 @@ impl NetworkWatch {
         all
     }
 
-    /// Returns the view of a node, with the monotonic time of the question. `None` after a refusal.
+    /// Returns a node's view and the monotonic time at which the request was sent, or `None` if the node
+    /// refused the request.
     pub(super) async fn ask_view(&self, witness: &Witness) -> Result<Option<(NodeView, Millis)>, PeerError> {
         let mut sent = Millis(0);
         let request = |_| {
-            // The connection is open now, so its setup is no part of the round trip.
+            // The connection is open at this point, so its setup does not count toward the round trip.
             sent = self.parts.clock.ticks();
             OttlaNetworkRequest::default().with_node_id(self.parts.config.node_id)
         };
@@ -122,7 +123,8 @@ impl NetworkWatch {
         reading.map_or(Told::Nothing, Told::Time)
     }
 
-    /// Reads the clock of Kafka's active controller, which describes itself as caught up at this moment.
+    /// Reads the clock of an active Kafka controller. In DescribeQuorum, the leader reports its current time
+    /// as its own last caught-up timestamp.
     async fn ask_kafka(&self, witness: &Witness) -> Option<Reading> {
         let PeerId::Controller(id) = witness.id else { return None };
         let topic = TopicData::default()

@@ -1,8 +1,9 @@
-//! `controller.quorum.auto.join.enable` (KIP-1186): a controller that is no voter asks the quorum's leader to
-//! add it to the voters.
+//! Implements `controller.quorum.auto.join.enable` (KIP-1186): a controller that is not a voter asks the
+//! quorum's leader to add it.
 //!
-//! If the disk was replaced, the voter with this node id has the directory id of the old disk. The leader
-//! replaces that voter once it is silent. A request to remove it could also remove this node's successor.
+//! After a disk replacement, there is still a voter with this node id and the old disk's directory id. This
+//! node does not request its removal, because such a request could also remove this node's own successor. The
+//! leader replaces that voter by itself once it has gone silent.
 
 use std::time::Duration;
 
@@ -22,11 +23,11 @@ use super::transport::Identity;
 /// Minimum time between two requests, in milliseconds: the minimum election timeout.
 const MIN_INTERVAL_MS: i32 = 80;
 
-/// Times for the requests to the leader.
+/// Timing of the requests to the leader.
 pub struct Pace {
     /// Time between two requests.
     interval: Duration,
-    /// Time that the leader has for a request.
+    /// Timeout that the leader applies to a request.
     timeout_ms: i32,
 }
 

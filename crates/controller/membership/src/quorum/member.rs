@@ -1,4 +1,4 @@
-//! Access of a controller to its own member of the metadata quorum.
+//! A controller's interface to its own member of the metadata quorum.
 
 use std::borrow::Cow;
 
@@ -13,8 +13,8 @@ use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Calls [`ottla_raft::start`] for the controller. So this crate compiles raft's generic code, and the server
-/// crate, which every edit rebuilds, does not.
+/// Calls [`ottla_raft::start`] for the controller. This wrapper makes raft's generic code compile in this
+/// crate instead of the server crate, which is rebuilt after every edit.
 pub fn start_member(options: Options, parts: Parts<Controller>) -> Result<Running<Controller>, RaftError> {
     ottla_raft::start(options, parts)
 }
@@ -37,7 +37,7 @@ pub trait Quorum: Send + Sync + 'static {
     /// before `offset`.
     fn observer_fetched(&self, replica: NodeId, directory: Uuid, offset: Offset, now: Millis);
 
-    /// Records that an observer has asked for the metadata log at `now` (monotonic clock), even in vain.
+    /// Records that an observer requested the metadata log at `now` (monotonic clock), even unsuccessfully.
     fn observer_asked(&self, replica: NodeId, now: Millis);
 
     /// Returns the id of this node's metadata directory.
@@ -103,8 +103,8 @@ impl Quorum for Handle<Controller> {
     }
 }
 
-/// Submits a question to this node's controller. Questions keep the order of the calls, and are executed even
-/// if the caller drops the answer.
+/// Submits a request to this node's controller. Requests are executed in the order of the calls, even if the
+/// caller drops the future.
 ///
 /// # Errors
 /// The command was not executed. The code is `NOT_CONTROLLER` if this controller is not active.

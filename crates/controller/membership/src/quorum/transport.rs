@@ -1,9 +1,9 @@
 //! Sends raft's messages to other controllers.
 //!
-//! For each other member of the quorum, there is a queue, and a task that sends the queued messages over one
-//! connection, many in one request. If a queue is full or its connection fails, its messages are dropped:
-//! raft repeats important messages, and old messages are useless. If a leader's connection fails, its
-//! follower collects the messages (`poll.rs`).
+//! Each of the other members of the quorum has a queue, and a task that sends the queued messages over one
+//! connection, batching many into one request. If a queue is full or its connection fails, the messages are
+//! dropped, because raft resends important messages and stale ones are useless. If a leader's connection to a
+//! follower fails, the follower polls the leader for its messages instead (`poll.rs`).
 
 use std::{
     collections::HashMap,
@@ -48,7 +48,7 @@ pub struct Identity {
     pub cluster_id: Arc<str>,
     /// `node.id`.
     pub node_id: NodeId,
-    /// `directory.id` of the metadata log's dir.
+    /// `directory.id` of the directory that holds the metadata log.
     pub directory_id: Uuid,
     /// Advertised controller listeners.
     pub endpoints: Vec<VoterEndpoint>,
@@ -57,7 +57,7 @@ pub struct Identity {
     pub timeout: Duration,
     /// Counts the messages to other controllers.
     pub metrics: Arc<Channel>,
-    /// Protection of connections to other controllers.
+    /// TLS and authentication settings for connections to other controllers.
     pub security: Arc<PeerSecurity>,
     /// Addresses and states of this node's peers.
     pub network: Arc<Network>,
@@ -96,7 +96,7 @@ impl Identity {
             network: self.network.clone(),
             ..PeerOptions::default()
         };
-        // Answers need no buffers, because only those to polls can be large.
+        // No response buffers are kept, because only responses to polls can be large.
         Connections::new(options, 0)
     }
 
@@ -146,8 +146,8 @@ impl Sender {
         QueuedTransport(self.0.clone())
     }
 
-    /// Sets the quorum that learns which messages did not arrive. Starts a task that searches for a leader
-    /// whenever there is none, and one that polls a silent leader.
+    /// Sets the quorum to which undelivered messages are reported. Also starts one task that searches for a
+    /// leader whenever there is none, and one that polls a silent leader.
     pub fn connect(&self, quorum: &Handle<Controller>) {
         let _ = self.0.quorum.set(quorum.clone());
         Task::start_on(&self.0.runtime, "raft-announcer", announce(Arc::downgrade(&self.0), quorum.clone()))

@@ -11,7 +11,7 @@ impl<M: Machine> Core<M> {
     /// Lets the machine decide a command, and proposes its records. The answer waits until they are
     /// committed.
     ///
-    /// The records become one entry. Only a divisible command may have several.
+    /// The records become one raft entry. Only a divisible command may be split across several entries.
     pub(super) fn decide(&mut self, token: Token, command: M::Command, ctx: &mut Ctx<'_>) {
         let wall = ctx.wall;
         let is_divisible = M::is_divisible(&command);
@@ -45,8 +45,8 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// Proposes each batch as one entry. Takes the records of all batches but the last one out of `records`,
-    /// and adds them to the state with uncommitted decisions.
+    /// Proposes each batch as one entry. The records of all batches but the last are removed from `records`
+    /// and applied to the speculative state, which includes uncommitted decisions.
     fn propose(
         &mut self,
         records: &mut Vec<M::Record>,
@@ -59,8 +59,8 @@ impl<M: Machine> Core<M> {
                 tracing::warn!("Dropped a decision that could not be proposed: {error}");
                 return Err(SubmitError::Lost);
             }
-            // Other members get this record first when they decode the batch. So the state with uncommitted
-            // decisions needs the record too.
+            // Other members get this record first when they decode the batch, so the speculative state needs
+            // it too.
             records.insert(0, (self.codec.stamp)(epoch_of(self.raw.raft.term), wall));
             if index < last {
                 let records = records.drain(..=count).collect();
@@ -71,8 +71,8 @@ impl<M: Machine> Core<M> {
     }
 }
 
-/// Encodes records as few batches of at most [`MAX_BATCH_BYTES`], each with its number of records. Only a
-/// batch with a single record may be larger.
+/// Encodes records into a small number of batches of at most [`MAX_BATCH_BYTES`], each paired with its record
+/// count. Only a batch with a single record may be larger.
 pub(super) fn encode<M: Machine>(
     codec: &Codec<M>,
     records: &[M::Record],

@@ -1,5 +1,7 @@
-//! Checks messages from other members before raft-rs sees them. raft-rs panics if a message contradicts the
-//! protocol, and messages come from the network.
+//! Validates messages from other members before raft-rs sees them.
+//!
+//! raft-rs panics if a message violates the protocol, so messages from the network cannot be passed to it
+//! unchecked.
 
 use ottla_state_machine::Machine;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};
@@ -17,7 +19,8 @@ const MAX_INDEX: u64 = 1 << 62;
 /// elections.
 const MAX_TERM_AHEAD: u64 = 1 << 24;
 
-/// A raft id consists of the node id and the directory id, and the router has checked the node id.
+/// The reason for rejecting a message with the wrong recipient. A raft id consists of the node id and the
+/// directory id, and the router has already checked the node id, so the directory id must be what differs.
 const MISADDRESSED: &str = "it is addressed to another directory id of this node. That is normal after the \
     replacement of a disk. If a new cluster does not start, format this node with the same --initial-controllers \
     as the others";
@@ -62,7 +65,7 @@ impl<M: Machine> Core<M> {
             MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
                 let members = message.get_snapshot().get_metadata().get_conf_state();
                 ensure(members.voters.len() <= MAX_MEMBERS, "report with too many voters")?;
-                ensure(message.context.len() == 8, "question or report without its random number")
+                ensure(message.context.len() == 8, "rejoin request or report without a nonce")
             }
             MessageType::MsgTimeoutNow => {
                 ensure(message.term >= self.raw.raft.term, "term is older than this member's")?;
@@ -154,7 +157,7 @@ impl<M: Machine> Core<M> {
     }
 }
 
-/// Checks the members that a snapshot brings.
+/// Checks the membership that a snapshot contains.
 fn check_conf_state(conf: &ConfState) -> Verdict {
     ensure(!conf.voters.is_empty(), "no voters")?;
     ensure(

@@ -1,7 +1,8 @@
 //! Hands the leadership over when most observers reach a follower, but not the leader (ADR 0047).
 //!
-//! A follower reports an observer's request in a message of the type `MsgUnreachable`. Its index is the
-//! observer's node id. These messages never reach raft-rs.
+//! An observer that cannot reach the leader requests the metadata log from the other controllers. A follower
+//! reports such a request to the leader in a message of type `MsgUnreachable`, whose `index` field carries
+//! the observer's node id. These messages are never passed to raft-rs.
 
 use ottla_state_machine::Machine;
 use ottla_types::NodeId;
@@ -45,7 +46,7 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// Lets a follower campaign at once if most observers are stranded. Only for the leader.
+    /// Tells a follower to campaign immediately if most observers cannot reach this leader.
     pub(super) fn hand_over_if_stranded(&mut self) {
         let now = self.timers.awake;
         let raft = &self.raw.raft;

@@ -24,7 +24,8 @@ impl<M: Machine> Core<M> {
         if leads && self.opened_term != term {
             self.open_term(term, ctx)?;
         }
-        // Once the successor campaigns, the voters ignore this leader's commits.
+        // Transfer only after a majority knows the commit index, because the voters ignore this leader's
+        // commits once the successor campaigns.
         if self.leaving && leads && self.has_majority_applied_all() {
             self.transfer_leadership();
         }
@@ -69,10 +70,10 @@ impl<M: Machine> Core<M> {
         self.raw.raft.become_follower(term, raft::INVALID_ID);
     }
 
-    /// Ends the leadership if most voters or most observers cannot reach this member.
+    /// Gives up the leadership if most voters or most observers cannot reach this member.
     ///
-    /// raft-rs checks the voters, too, but may take twice as long. A replaced leader would go on answering
-    /// the brokers' heartbeats in that time.
+    /// raft-rs checks the voters too, but may take twice as long, and a deposed leader would keep responding
+    /// to the brokers' heartbeats in the meantime.
     pub(super) fn check_reach(&mut self) {
         if !self.leads() || self.opened_term != self.raw.raft.term {
             return;
@@ -99,10 +100,10 @@ impl<M: Machine> Core<M> {
 
     /// True if [`resign`](Self::resign) is complete, so that the member can stop.
     ///
-    /// An entry reaches a member's metadata log only when the member knows that it is committed. If Kafka
-    /// takes over the directories, it relies on finding each committed record in a majority of these logs. So
-    /// a follower waits until it has applied its entries, and a leader until a majority has. A leader also
-    /// waits while another voter can take over.
+    /// An entry reaches a member's metadata log only when the member knows that it is committed, and if Kafka
+    /// takes over the directories, it relies on finding each committed record in a majority of these logs. A
+    /// follower therefore waits until it has applied its entries, and a leader waits until a majority has. A
+    /// leader also keeps waiting as long as there is another voter that could take over.
     pub fn has_resigned(&self) -> bool {
         self.leaving
             && match self.leads() {
@@ -119,7 +120,7 @@ impl<M: Machine> Core<M> {
         2 * progress.filter(|it| it.committed_index >= raft.raft_log.last_index()).count() > voters.len()
     }
 
-    /// Returns the active voter with the longest log, except this member.
+    /// Returns the recently active voter with the longest log, other than this member.
     pub(super) fn successor(&self) -> Option<u64> {
         let tracker = self.raw.raft.prs();
         self.conf()

@@ -18,12 +18,12 @@ use crate::{
 /// Maximum number of end offsets to remember, for `DescribeQuorum`.
 const MAX_END_OFFSETS: usize = 4096;
 
-/// Longest time in ms for which the metadata log of a quorum's member has unsynced records.
+/// Maximum time in ms for which records stay unsynced in the metadata log, if there are several voters.
 const SYNC_MS: i64 = 5000;
 
 impl<M: Machine> Core<M> {
-    /// Handles one `Ready` of raft-rs. raft-rs requires this order of the steps: messages that confirm
-    /// entries or votes must not be sent before the synced write.
+    /// Handles one `Ready` of raft-rs, in the order that raft-rs requires: messages that acknowledge entries
+    /// or grant votes must not be sent before the write is synced.
     pub(super) fn ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
         let mut ready = self.raw.ready();
         // A leader may send these before its own write is synced.
@@ -92,8 +92,8 @@ impl<M: Machine> Core<M> {
         } else {
             self.append_committed(&stamped, now).map(|()| out(Output::Committed(self.machine.committed())))
         };
-        // Writing can block, so the commit is published first. The decisions count even if this disk has
-        // failed.
+        // The commit was published first because writing the audit log can block. The lines are written even
+        // if the append failed, because the decisions are committed regardless of this disk.
         while let Some(line) = self.machine.poll_audit() {
             audit::write(&line);
             out(Output::Audited(line));
@@ -111,8 +111,9 @@ impl<M: Machine> Core<M> {
         self.sync_if_due(now)
     }
 
-    /// Syncs the metadata log. A single voter syncs at once: after the loss of its store, that log is the
-    /// only copy. Other members have ticks, so they need no timer for this.
+    /// Syncs the metadata log if that is due. A single voter syncs immediately, because the metadata log
+    /// would be the only copy if its RocksDB store were lost. Other members tick regularly, so they need no
+    /// timer for this.
     pub(super) fn sync_if_due(&mut self, now: Millis) -> Result<(), RaftError> {
         if self.sync_due.is_some_and(|due| due <= now || self.is_sole_voter()) && self.log.try_sync()? {
             self.sync_due = None;
@@ -131,9 +132,9 @@ impl<M: Machine> Core<M> {
 
     /// Applies a committed change of the members.
     fn reconfigure(&mut self, entry: &Entry) -> Result<(), RaftError> {
-        // After a power cut the metadata log may lack its end, so old entries are applied again. The voters
-        // were synced and already contain these changes. Applying an old change on top of later ones could
-        // create a quorum that never existed, or remove the last voter.
+        // After a power failure, the end of the metadata log may be missing, so old entries are applied
+        // again. The stored voters were synced and already include these changes. Applying an old change on
+        // top of later ones could create a quorum that never existed, or remove the last voter.
         if entry.index > self.raw.store().conf_index() {
             let conf_state = self.raw.apply_conf_change(&conf_change(entry)?)?;
             self.raw.mut_store().set_conf_state(conf_state, entry.index)?;
@@ -153,9 +154,9 @@ impl<M: Machine> Core<M> {
         let batches = checkpoint::parse(bytes.clone())?;
         let mut quorum = self.options.initial_voters.membership();
         let state = restore(&self.codec, self.machine.committed(), &mut quorum, &batches, id)?;
-        // The node may crash between these steps. The snapshot file alone has no effect. The second step
-        // makes the snapshot valid: raft's log then begins at the snapshot's end. If only the last step is
-        // missing, recovery resets the metadata log.
+        // These three steps are safe against a crash between them. The snapshot file alone has no effect. The
+        // second step makes the snapshot valid, because raft's log then begins at the snapshot's end. If only
+        // the last step is missing, recovery resets the metadata log.
         self.files.write(id, &[bytes])?;
         let metadata = snapshot.get_metadata();
         let cut = CompactionPoint { index: metadata.index, term: metadata.term, offset: id.end_offset };

@@ -1,11 +1,13 @@
-//! Return of a member whose raft state is new or incomplete (ADR 0025).
+//! Lets a member whose raft state is new or incomplete rejoin the quorum safely (ADR 0025).
 //!
-//! Such a member follows a leader, but it does not campaign, and its confirmations do not count. It asks the
-//! other voters how far they are ([`VoterReports`]). It has rejoined when its log is as up to date as all of
-//! theirs.
+//! Raft assumes that a voter never forgets its vote or the entries that it has acknowledged. A member that
+//! has lost them could vote twice in one term, or help elect a leader that lacks a committed entry. Such a
+//! member therefore follows a leader, but does not campaign, and its acknowledgements do not count toward
+//! commits. It asks the other voters for the ends of their logs ([`VoterReports`]), and has rejoined once its
+//! own log is as up to date as all of theirs.
 //!
-//! Questions and reports are messages of the types `MsgReadIndex` and `MsgReadIndexResp`. They never reach
-//! raft-rs.
+//! The requests and the reports reuse the message types `MsgReadIndex` and `MsgReadIndexResp`, and are never
+//! passed to raft-rs.
 
 use ottla_state_machine::{Ctx, Machine};
 use ottla_types::Millis;
@@ -30,7 +32,7 @@ const WARNING_INTERVAL_MS: i64 = 30_000;
 /// State of a member that has not rejoined yet.
 pub(super) struct Rejoining {
     reports: VoterReports,
-    /// Random number that each report repeats. Reports from before the loss have another one.
+    /// Random number that each report must echo, so that reports from before the state was lost are ignored.
     nonce: [u8; 8],
     next_warning: Millis,
 }
@@ -61,8 +63,8 @@ impl<M: Machine> Core<M> {
     pub(super) fn screen(&mut self, mut message: Message, ctx: &mut Ctx<'_>) -> Option<Message> {
         if self.rejoining.is_none() && self.proves_loss(&message) {
             tracing::warn!(
-                "This controller has lost entries that it had confirmed to the leader. It does not vote until \
-                 it has them again"
+                "This controller has lost entries that it had acknowledged to the leader. It does not vote \
+                 until it has them again"
             );
             self.rejoining = Some(Rejoining::new(self.raft_id, ctx));
         }
@@ -82,18 +84,20 @@ impl<M: Machine> Core<M> {
             _ if self.rejoining.is_none() => return Some(message),
             MessageType::MsgTimeoutNow => {}
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                // Such a candidate has every entry that this member may have confirmed.
+                // Consider only a candidate whose log reaches the goal, because it has every entry that this
+                // member may have acknowledged.
                 let candidate = Position { term: message.log_term, index: message.index };
                 return self.goal().is_some_and(|goal| candidate >= goal).then_some(message);
             }
-            // The commit index of a heartbeat rests on confirmations from before the loss.
+            // Ignore the heartbeat's commit index, which is based on acknowledgements from before the loss.
             MessageType::MsgHeartbeat => return Some(Message { commit: 0, ..message }),
             _ => return Some(message),
         }
         None
     }
 
-    /// True if the leader knows of confirmed entries that this member lacks. raft-rs would panic.
+    /// True if the message shows that this member has lost entries that it acknowledged. raft-rs would panic
+    /// on such a message.
     fn proves_loss(&self, message: &Message) -> bool {
         let raft = &self.raw.raft;
         message.msg_type() == MessageType::MsgHeartbeat
@@ -101,8 +105,8 @@ impl<M: Machine> Core<M> {
             && message.commit > raft.raft_log.last_index()
     }
 
-    /// Returns the end of raft's log. A member without one reports the last term of its metadata log. So
-    /// empty voters cannot start a new cluster beside it.
+    /// Returns the end of raft's log. If that log is empty, the member reports the last term of its metadata
+    /// log instead, so that voters with empty disks cannot start a new cluster next to the existing one.
     fn position(&self) -> Position {
         let log = &self.raw.raft.raft_log;
         match log.last_index() {
@@ -136,7 +140,7 @@ impl<M: Machine> Core<M> {
         }));
     }
 
-    /// Answers the question of a member that rejoins.
+    /// Responds to a rejoining member's request for a report.
     fn report(&mut self, question: Message) {
         let Position { term: log_term, index } = self.position();
         let mut report = Message {
@@ -170,13 +174,14 @@ impl<M: Machine> Core<M> {
         if message.term > raft.term {
             raft.become_follower(message.term, INVALID_ID);
         }
-        // This member may have voted in that term. A vote for itself keeps it from voting again.
+        // This member may have voted in that term before the loss. Recording a vote for itself prevents it
+        // from voting a second time.
         if raft.vote == INVALID_ID {
             raft.vote = self.raft_id;
         }
     }
 
-    /// Ends the rejoining when the log has reached the goal. Raft's entries and vote must be on disk.
+    /// Completes the rejoin once the log has reached the goal. Raft's entries and vote must be on disk.
     pub(super) fn update_rejoining(&mut self) -> Result<(), RaftError> {
         let log = &self.raw.raft.raft_log;
         let own = Position { term: log.last_term(), index: log.last_index() };
@@ -194,8 +199,8 @@ impl<M: Machine> Core<M> {
         Ok(())
     }
 
-    /// Handles the response of a member that rejoins. The leader sends it entries, but its progress stays at
-    /// index 0. Returns the response if raft-rs may see it.
+    /// Handles a response from a rejoining member. The leader sends it entries, but keeps its matched index
+    /// at 0, so that it does not count toward commits. Returns the response if raft-rs may see it.
     fn follow_uncounted(&mut self, response: Message) -> Option<Message> {
         if !self.leads() || response.term != self.raw.raft.term {
             return Some(response);
@@ -203,7 +208,7 @@ impl<M: Machine> Core<M> {
         let last = self.raw.raft.raft_log.last_index();
         let progress = self.raw.raft.mut_prs().get_mut(response.from)?;
         if progress.matched > 0 {
-            // The member's log went backwards. raft-rs would never send the lost entries again.
+            // The member has lost entries. Without this reset, raft-rs would never send them again.
             progress.matched = 0;
             progress.become_probe();
             progress.next_idx = last + 1;
@@ -239,7 +244,7 @@ fn warn_of_wait(missing: &[u64], lost_term: Option<u64>) {
     } else if lost_term.is_some_and(|term| term > 0) {
         tracing::warn!(
             "This controller does not vote yet. It waits for the metadata of an active controller. If no \
-             controller has raft's state, because Kafka used the directories or all stores were damaged, \
+             controller has raft's state, because Kafka used the directories or all stores were corrupt, \
              follow \"Move from Kafka\" in docs/migration.md"
         );
     }

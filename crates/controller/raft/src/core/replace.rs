@@ -1,8 +1,8 @@
-//! Gives the vote back to a node that returns with another directory or raft id (ADR 0025). Only for voters
-//! in the log (KIP-853).
+//! Restores the vote of a node that returns with a different directory id or raft id (ADR 0025).
 //!
-//! The node first follows as a learner. One entry removes the old member and records the new directory. A
-//! second entry gives the learner its vote. Any leader can take the second step, because the log shows it.
+//! This applies only to dynamic quorums, whose voters are in the log (KIP-853). The node first follows as a
+//! learner. One entry then removes the old member and records the new directory, and a second entry promotes
+//! the learner to a voter. Any leader can take the second step, because the log shows that it is pending.
 
 use ottla_state_machine::{Ctx, Machine};
 use ottla_types::show_id;
@@ -53,7 +53,8 @@ impl<M: Machine> Core<M> {
         learners.chain([&old]).find_map(|new| {
             let peer = self.changes.peer(*new)?;
             let differs = *new != old || peer.directory_id != voter.directory_id;
-            // At the voter's own address, the operator has put the old disk back.
+            // A replaced directory is accepted only at the voter's current address, where it means that the
+            // operator has put the old disk back.
             let is_outdated =
                 self.quorum.replaced.contains(&peer.directory_id) && peer.endpoints != voter.endpoints;
             (differs && !is_outdated && !peer.endpoints.is_empty() && self.has_caught_up(*new)).then(|| {

@@ -1,4 +1,4 @@
-//! Writes snapshots, and then shortens the metadata log and raft's log.
+//! Writes snapshots, and then trims the metadata log and compacts raft's log.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_records::batches;
@@ -12,7 +12,7 @@ use crate::{RaftError, SnapshotId, checkpoint, control};
 /// Maximum number of records in one batch of a snapshot. Large records make smaller batches.
 const RECORDS_PER_BATCH: usize = 1000;
 
-/// Time in ms for which requests for a snapshot wait, after one did not fit on the disk.
+/// Time in ms for which requested snapshots are postponed after one did not fit on the disk.
 const FULL_PAUSE_MS: i64 = 10_000;
 
 /// State that decides when the next snapshot is due.
@@ -52,7 +52,7 @@ impl<M: Machine> Core<M> {
         (interval > 0 && self.snapshots.bytes > 0).then(|| self.snapshots.since.plus(interval))
     }
 
-    /// Writes a snapshot if one is due or a follower needs it, and shortens the logs.
+    /// Writes a snapshot if one is due or a follower needs it, and trims both logs.
     pub(super) fn maintain_logs(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
         if self.raw.store().snapshot_requested() {
             self.offer_snapshot(ctx)?;
@@ -67,8 +67,8 @@ impl<M: Machine> Core<M> {
         }
         if let Some(cut) = self.compaction_points.take_due() {
             debug_assert!(cut.index <= self.applied.0, "only applied entries are deleted");
-            // After raft's log is shortened, the metadata log has the only copy of the removed entries. This
-            // copy must survive a power cut.
+            // After raft's log is compacted, the metadata log has the only copy of the removed entries, so it
+            // must be synced first.
             self.log.sync()?;
             self.raw.mut_store().compact(cut)?;
         }
@@ -120,7 +120,8 @@ impl<M: Machine> Core<M> {
         self.log.sync()?;
         self.snapshots.is_left_out = !self.files.write_if_room(id, &batches)?;
         if self.snapshots.is_left_out {
-            // The log has all records, and the next snapshot stays due.
+            // No record is lost, because the log still has them all. A nonzero count keeps the snapshot
+            // interval running, so that the write is tried again.
             self.snapshots.bytes = 1;
         } else {
             self.snapshots.newest = Some(id);
@@ -129,7 +130,7 @@ impl<M: Machine> Core<M> {
         self.retain(ctx.wall)
     }
 
-    /// Deletes the oldest snapshots while the retention limits are exceeded. With each, deletes the part of
+    /// Deletes the oldest snapshots while the retention limits are exceeded, each together with the part of
     /// the log that the next snapshot covers.
     fn retain(&mut self, wall: Millis) -> Result<(), RaftError> {
         let mut all: std::collections::VecDeque<SnapshotId> = self.files.snapshots()?.into();

@@ -24,13 +24,13 @@ const EARLY_CAMPAIGNS: u8 = 4;
 pub(super) struct Timers {
     tick_ms: i64,
     next_tick: Millis,
-    /// A clock that advances with the ticks. So it leaves out the time in which this thread stood still.
+    /// A clock that advances only with the ticks, and thus excludes time in which this thread was stalled.
     pub(super) awake: Millis,
-    /// Latest time of the next round. A later round shows that this thread has stood still.
+    /// Latest time at which the next round should run. A later round shows that this thread was stalled.
     alarm: Option<Millis>,
     /// Longest silence of the leader before an election, in milliseconds.
     pub(super) fetch_timeout_ms: i64,
-    /// Number of ticks for which a follower stays with a silent leader, before its random delay.
+    /// Number of ticks for which a follower waits for a silent leader, not including its random delay.
     pub(super) leader_ticks: usize,
     election_timeout: usize,
     /// Term and role for which `election_timeout` was drawn.
@@ -56,7 +56,7 @@ impl Timers {
         }
     }
 
-    /// Returns the time in milliseconds for which followers stay with a silent leader.
+    /// Returns the time in milliseconds for which followers wait for a silent leader.
     pub(super) fn leader_timeout_ms(&self) -> i64 {
         self.tick_ms * i64::try_from(self.leader_ticks).expect("the ticks come from a time")
     }
@@ -72,8 +72,8 @@ impl<M: Machine> Core<M> {
             .min()
     }
 
-    /// Plans the next round, for the next tick. A member without ticks wakes once before the machine's
-    /// deadline instead, to notice a pause in time.
+    /// Schedules the next round for the next tick. A member without ticks instead wakes once ahead of the
+    /// machine's deadline, so that it notices a pause of the process before that deadline expires.
     pub(super) fn set_alarm(&mut self, now: Millis) {
         let before = |deadline: Millis| {
             let early = deadline.plus(-self.timers.fetch_timeout_ms);
@@ -116,14 +116,15 @@ impl<M: Machine> Core<M> {
         self.reseed_jitter(ctx);
         let raft = &mut self.raw.raft;
         if raft.leader_id == raft::INVALID_ID {
-            // raft-rs has only one timeout. Without a leader, only its last ticks apply.
+            // raft-rs has only one election timeout. Without a leader, skip all but its last ticks, so that
+            // the shorter timeout applies.
             raft.election_elapsed = raft.election_elapsed.max(self.timers.leader_ticks - ELECTION_TICKS);
         }
         self.raw.tick();
     }
 
-    /// Tells the machine if this thread has stood still. After a long pause, a leader resigns, because the
-    /// other voters may have replaced it.
+    /// Tells the machine if this thread was stalled. After a long pause, a leader resigns, because the other
+    /// voters may have replaced it.
     fn notice_pause(&mut self, now: Millis) {
         let late = self.timers.alarm.take().map_or(0, |alarm| now.since(alarm));
         if late > self.options.election_ms {
@@ -131,7 +132,7 @@ impl<M: Machine> Core<M> {
         }
         if late > self.timers.fetch_timeout_ms && self.leads() && !self.is_sole_voter() {
             tracing::info!(
-                "[RaftManager id={}] Resigning as leader: the quorum's thread stood still for {late} ms. \
+                "[RaftManager id={}] Resigning as leader: the quorum's thread was stalled for {late} ms. \
                  The process was paused, or the disk of the metadata log was slow",
                 self.options.node_id
             );
@@ -143,11 +144,11 @@ impl<M: Machine> Core<M> {
         self.raw.raft.promotable() && !self.is_rejoining()
     }
 
-    /// Forgets a leader that has been silent for the fetch timeout. Only for members without a vote,
-    /// which hold no elections.
+    /// Forgets a leader that has been silent for the fetch timeout. This applies only to members that cannot
+    /// campaign, for which no election would do so.
     ///
-    /// The next leader may not know the address of such a member. The member announces itself only while it
-    /// knows no leader.
+    /// It is necessary because the next leader may not know such a member's address, and the member announces
+    /// itself only while it knows no leader.
     fn forget_silent_leader(&mut self) {
         let may_campaign = self.may_campaign();
         let raft = &self.raw.raft;
@@ -177,9 +178,9 @@ impl<M: Machine> Core<M> {
         self.raw.raft.set_randomized_election_timeout(self.timers.election_timeout);
     }
 
-    /// Reports that a node's process has probably ended. If the node was the leader, this member forgets
-    /// its leader. A voter also starts a pre-vote soon. Voters that still hear the leader refuse this
-    /// pre-vote.
+    /// Reports that a node's process has probably exited. If that node was the leader, this member forgets
+    /// it, and a voter also starts a pre-vote shortly. A false alarm is harmless, because voters that still
+    /// hear from the leader reject the pre-vote.
     pub fn node_lost(&mut self, node: NodeId, ctx: &mut Ctx<'_>) {
         if self.leads() || self.leader() != Some(node) || self.leaving {
             return;
@@ -205,8 +206,8 @@ impl<M: Machine> Core<M> {
     /// Lets a sole voter campaign at once: it has no ticks that would start an election. Returns true if this
     /// member leads now.
     ///
-    /// After a power cut, raft-rs refuses the first campaign while a committed change of the members is not
-    /// applied yet. Nothing else would start a second one.
+    /// After a power failure, raft-rs refuses the first campaign while a committed membership change has not
+    /// been applied yet, and nothing else would start a second one.
     pub(super) fn campaign_alone(&mut self) -> Result<bool, RaftError> {
         let log = &self.raw.raft.raft_log;
         if self.leads() || self.leaving || !self.is_sole_voter() || log.applied < log.committed {

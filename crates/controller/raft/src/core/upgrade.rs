@@ -46,7 +46,7 @@ impl<M: Machine> Core<M> {
         let mut voters = Vec::with_capacity(self.quorum.voters.len());
         for voter in &self.quorum.voters {
             let Some(named) = self.voter_with_directory(voter) else {
-                // The leader has not heard this voter, so it does not know what the voter supports.
+                // The leader has not heard from this voter, so it does not know what the voter supports.
                 return refused(
                     ErrorCode::INVALID_UPDATE_VERSION,
                     format!(
@@ -97,8 +97,8 @@ impl<M: Machine> Core<M> {
         }
         let votes = self.conf().voters.contains(&plain);
         let voter = if votes { self.quorum.voter(id).map(|voter| voter.directory_id) } else { None };
-        // A former voter that the leader has not heard gets the nil directory. So a node with the same id and
-        // a known directory counts as another member.
+        // A former voter that the leader has not heard from gets the nil directory, so that a node with the
+        // same id and a known directory counts as a different member.
         voter.or_else(|| Some(self.changes.peer(plain).map_or(Uuid::nil(), |seen| seen.directory_id)))
     }
 }

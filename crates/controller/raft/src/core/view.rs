@@ -58,7 +58,7 @@ pub struct QuorumView {
 }
 
 impl<M: Machine> Core<M> {
-    /// Returns this member's view of the quorum. A follower does not know how far the other voters are.
+    /// Returns this member's view of the quorum. A follower does not know the progress of the other voters.
     pub fn quorum(&self, wall: Millis) -> QuorumView {
         let mut voters: Vec<_> = self
             .quorum
@@ -95,7 +95,7 @@ impl<M: Machine> Core<M> {
         self.contacts.values().filter(|contact| contact.has_sent()).count()
     }
 
-    /// Returns the state of one replica. Only the leader knows how far others are.
+    /// Returns the state of one replica. Only the leader knows the progress of the others.
     fn replica(&self, raft_id: u64, id: NodeId, directory_id: Uuid, wall: Millis) -> ReplicaView {
         let (log_end, fetched, caught_up) = if raft_id == self.raft_id {
             (self.log.end(), Some(wall), Some(wall))

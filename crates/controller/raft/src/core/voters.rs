@@ -1,6 +1,6 @@
 //! Changes of the voters (KIP-853), one at a time.
 //!
-//! A new voter first follows as a learner. It gets its vote once it has caught up. A removed voter continues
+//! A new voter first follows as a learner, and is promoted once it has caught up. A removed voter continues
 //! as a learner. Kafka's tools show learners as observers.
 
 use std::collections::{HashMap, VecDeque};
@@ -21,7 +21,7 @@ use crate::{
 const LEARNER_EXPIRY_MS: i64 = 300_000;
 /// Maximum number of learners. Further nodes cannot follow until one is removed.
 const MAX_LEARNERS: usize = 16;
-/// Maximum number of entries that a learner may lack when it gets its vote.
+/// Maximum number of entries by which a learner may lag when it is promoted to a voter.
 const MAX_LAG_ENTRIES: u64 = 8;
 
 /// A requested change of the voters.
@@ -206,7 +206,8 @@ impl<M: Machine> Core<M> {
         self.can_change("removing")?;
         let known = self.quorum.voter(id).is_some_and(|voter| voter.directory_id == directory);
         let raft_id = self.raft_id_of(id, directory);
-        // During a replacement, the log names a voter that has no vote yet.
+        // The last condition is needed because, during a replacement, the log lists a voter that cannot vote
+        // yet.
         if !known || self.quorum.voters.len() < 2 || self.conf().voters == [raft_id] {
             let keys: Vec<_> =
                 self.quorum.voters.iter().map(|voter| key(voter.id, voter.directory_id)).collect();
@@ -331,8 +332,8 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// Returns the raft id of a voter to add: the one that it reported, if any. A static voter that was
-    /// removed keeps its plain raft id on disk, even while it is no member.
+    /// Returns the raft id of a voter to add, preferring the one that it reported. A static voter that was
+    /// removed keeps its plain raft id on disk, even while it is not a member.
     fn raft_id_to_add(&self, voter: &Voter) -> u64 {
         let reported = self.changes.raft_ids.get(&(voter.id, voter.directory_id)).copied();
         reported.unwrap_or_else(|| self.raft_id_of(voter.id, voter.directory_id))
@@ -351,7 +352,7 @@ impl<M: Machine> Core<M> {
         self.changes.finish(refused(ErrorCode::REQUEST_TIMED_OUT, message));
     }
 
-    /// Makes a new voter a learner, and gives it a vote once it has caught up.
+    /// Adds a new voter as a learner, and promotes it once it has caught up.
     fn advance_adding(&mut self, ctx: &Ctx<'_>) {
         let Some((voter, wait)) = self.adding() else { return };
         let raft_id = self.raft_id_to_add(&voter);
@@ -406,8 +407,8 @@ impl<M: Machine> Core<M> {
         self.forget_leader();
     }
 
-    /// Maintains the members without a request: replaces voters that have a new disk, records changed
-    /// endpoints, and removes learners that are gone.
+    /// Performs the membership changes that need no request: replaces voters that have a new disk, records
+    /// changed endpoints, and removes learners that are gone.
     fn maintain_members(&mut self, ctx: &mut Ctx<'_>) {
         if self.quorum.kraft_version == 0 || self.raw.raft.has_pending_conf() || self.replace_voter(ctx) {
             return;
@@ -500,8 +501,8 @@ impl<M: Machine> Core<M> {
             tracing::info!("Adding node {} as an observer of the metadata quorum", seen.id);
             let _ = self.propose_member(ConfChangeType::AddLearnerNode, raft_id, None);
         } else if let Some(before) = conf.learners.iter().copied().find(|id| node_of(*id) == Some(seen.id)) {
-            // The node is already a learner, but with a directory that it no longer has. Removing this
-            // learner makes room. The node is added again after its next report.
+            // The node is already a learner, but with a directory that it no longer has. Removing that
+            // learner frees a slot, and the node is added again after its next report.
             self.contacts.remove(&before);
             let _ = self.propose_member(ConfChangeType::RemoveNode, before, None);
         } else {

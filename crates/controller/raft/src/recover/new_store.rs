@@ -10,7 +10,7 @@ use crate::{
     store::{Beginning, RaftStore},
 };
 
-/// Raft's unusable state, or the keys if there is none.
+/// Raft's unusable previous state, or the bare key-value store if there is no previous state.
 type Old = Result<RaftStore, Box<dyn Keys>>;
 
 /// Returns the raft ids of the voters. As in Kafka, voters in the metadata log replace the configured ones.
@@ -56,10 +56,11 @@ pub(super) fn for_single_voter<S>(
     RaftStore::create(old, Beginning { raft_id, voters, term, offset: replayed.end, lost_term: None })
 }
 
-/// Creates the state of a member that must ask the other voters before it votes. An empty disk may be a new
-/// one in an old cluster, so this applies to every first start.
+/// Creates the state of a member that must consult the other voters before it votes. This applies to every
+/// first startup, because an empty disk may be a replacement in an existing cluster.
 ///
-/// The intact part of the metadata log stays until a leader's snapshot replaces it. It may be the last copy.
+/// The intact part of the metadata log is kept until a leader's snapshot replaces it, because it may be the
+/// last copy.
 pub(super) fn for_rejoining<S>(
     old: Old,
     replayed: &Replayed<S>,
@@ -96,7 +97,8 @@ pub(super) fn for_rejoining<S>(
     beginning.raft_id = before.map_or(guess, RaftStore::raft_id);
     beginning.voters = Vec::new();
     beginning.lost_term = lost_term;
-    // The store comes first. A shortened log without it could name this member as the only voter.
+    // Write the store before truncating the log. After a crash in between, a truncated log without the new
+    // store could name this member as the only voter.
     let store = RaftStore::create(old, beginning)?;
     replayed.cut(log)?;
     log.sync()?;

@@ -44,10 +44,11 @@ impl<S> Replayed<S> {
         Ok(Self { state, quorum, snapshot, bytes: 0, epoch, timestamp: Millis(-1), end, headers: Vec::new() })
     }
 
-    /// Applies the metadata log. `raft_start` is the first offset that raft's log can supply. The log is cut
-    /// at damage from there on, because raft applies these entries again.
+    /// Applies the metadata log. `raft_start` is the first offset that raft's log can supply. If the metadata
+    /// log is corrupt at or after that offset, it is truncated there, because raft applies those entries
+    /// again.
     ///
-    /// Returns the damage that raft's log cannot repair. The log is unchanged in this case.
+    /// Returns any corruption that raft's log cannot repair, in which case the log is left unchanged.
     pub(super) fn read_log<M: Machine<State = S>>(
         &mut self,
         codec: &Codec<M>,
@@ -76,7 +77,7 @@ impl<S> Replayed<S> {
         }
         if damage.is_some() {
             tracing::warn!(
-                "The metadata log is damaged at offset {}; repairing it from raft's log",
+                "The metadata log is corrupt at offset {}; repairing it from raft's log",
                 self.end
             );
             self.cut(log)?;
@@ -84,7 +85,7 @@ impl<S> Replayed<S> {
         Ok(None)
     }
 
-    /// Removes the records that are not in the state from the log.
+    /// Truncates the log to the records that were replayed into the state.
     pub(super) fn cut(&self, log: &mut dyn MetadataLog) -> Result<(), RaftError> {
         match log.start() > self.end {
             true => log.reset(self.end),

@@ -5,11 +5,11 @@ use ottla_types::Offset;
 
 use crate::{RaftError, SnapshotId, checkpoint, disk::Files};
 
-/// The newest intact snapshot, and the damaged ones after it.
+/// The newest intact snapshot, and any corrupt ones that are newer.
 #[derive(Default)]
 pub(super) struct Chosen {
     pub(super) intact: Option<(SnapshotId, Vec<Batch>)>,
-    /// Damaged snapshots with the reason, newest first.
+    /// The corrupt snapshots, newest first, each with a description of the problem.
     pub(super) damaged: Vec<(SnapshotId, String)>,
 }
 
@@ -33,7 +33,7 @@ impl Chosen {
         Ok(chosen)
     }
 
-    /// Returns the error about the newest damaged snapshot, if it ends after `offset`.
+    /// Returns the error for the newest corrupt snapshot, if it ends after `offset`.
     pub(super) fn damage_after(&self, offset: Offset, files: &dyn Files) -> Option<RaftError> {
         let (id, why) = self.damaged.first().filter(|(id, _)| id.end_offset > offset)?;
         Some(RaftError::DamagedSnapshot { path: files.path(*id), why: why.clone() })

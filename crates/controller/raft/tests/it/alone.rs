@@ -1,4 +1,5 @@
-//! A quorum with a single voter: first start, restart, and crashes that leave its two logs different.
+//! A quorum with a single voter: first startup, restart, and crashes after which the raft log and the
+//! metadata log differ.
 
 use ottla_codec::{
     messages::{CreateAclsRequest, create_acls_request::AclCreation},
@@ -38,8 +39,8 @@ fn keeps_metadata_after_restart() {
     node.running.stop();
 }
 
-/// The metadata log may lose its end in a crash. Raft's log must restore it byte for byte, without
-/// duplicates.
+/// The metadata log may lose its last batches in a crash. They must be restored from the raft log byte for
+/// byte, without duplicates.
 #[test]
 fn restores_end_of_metadata_log_after_crash() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -99,7 +100,8 @@ fn keeps_metadata_when_logs_are_compacted() {
     }
 }
 
-/// On a single voter nothing else would wake the driver to publish the new voters later.
+/// The updated voter set must be published before the response, because with a single voter nothing would
+/// wake the driver to publish it later.
 #[test]
 fn publishes_new_voters_at_once() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -144,7 +146,8 @@ fn answers_all_queued_commands() {
     assert_eq!(late, Err(SubmitError::Stopped));
 }
 
-/// Clients choose the strings of many records. The controller must survive each of them.
+/// Many records contain strings that clients supply, so a string that is too long to encode must not crash
+/// the controller.
 #[test]
 fn refuses_records_that_cannot_be_encoded() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -187,7 +190,8 @@ fn refuses_decisions_above_the_size_of_a_batch() {
     node.running.stop();
 }
 
-/// The first records of a cluster may be divided, because they are one metadata transaction.
+/// The bootstrap records of a cluster may be split into several batches, because a metadata transaction keeps
+/// them atomic.
 #[test]
 fn divides_large_decisions_that_are_divisible() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,4 +1,4 @@
-//! The order of a commit and its line in the audit log.
+//! A commit must be published before its line is written to the audit log.
 
 use std::cell::RefCell;
 
@@ -12,7 +12,7 @@ thread_local! {
     static STEPS: RefCell<Vec<&'static str>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Adds each line of the audit log to the steps of its thread.
+/// A subscriber that adds a step to the current thread's `STEPS` for each line of the audit log.
 struct Lines;
 
 impl Subscriber for Lines {
@@ -36,7 +36,8 @@ impl Subscriber for Lines {
 
 #[test]
 fn publishes_a_commit_first_when_it_has_an_audit_line() {
-    // A subscriber of one thread can miss lines that other tests have reached first.
+    // The subscriber is global, because a thread-local one can miss log statements that other tests have
+    // reached first.
     tracing::subscriber::set_global_default(Lines).expect("no other test has a subscriber");
     let mut world = World::new(1, 1);
     let leader = world.elected();

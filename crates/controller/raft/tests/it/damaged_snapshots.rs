@@ -1,4 +1,4 @@
-//! A damaged snapshot is replaced by an older one, by the logs, or by the leader's.
+//! Recovery from a corrupt snapshot, using an older snapshot, the logs, or the leader's snapshot.
 
 use bytes::Bytes;
 use ottla_raft::{Files, InitialVoters, RaftError, SnapshotId};
@@ -34,13 +34,13 @@ fn flip(bytes: &Bytes) -> Bytes {
     bytes.into()
 }
 
-/// Keeps only the first batch, which has a valid checksum.
+/// Truncates a snapshot to its first batch, whose checksum is still valid.
 fn cut(bytes: &Bytes) -> Bytes {
     let length = u32::from_be_bytes(bytes[8..12].try_into().expect("four bytes"));
     bytes.slice(..12 + length as usize)
 }
 
-/// Stops node 1 and damages its `count` newest snapshots. Returns the newest.
+/// Stops node 1 and corrupts its `count` newest snapshots. Returns the id of the newest.
 fn damage(world: &mut World, count: usize, how: fn(&Bytes) -> Bytes) -> SnapshotId {
     world.kill(1, false);
     let mut disk = world.members[&1].disk.clone();
@@ -54,7 +54,8 @@ fn damage(world: &mut World, count: usize, how: fn(&Bytes) -> Bytes) -> Snapshot
 
 #[test]
 fn single_voter_starts_when_other_files_have_the_records() {
-    // The records are in an older snapshot, in the metadata log, or only in raft's log.
+    // In the three cases, the records survive in an older snapshot, in the metadata log, and only in the raft
+    // log.
     for (max_entries, keeps_all, damaged) in [(4, true, 1), (4, true, 2), (1000, false, 1)] {
         for how in [flip, cut] {
             let mut world = world(1, max_entries, keeps_all);
@@ -75,7 +76,7 @@ fn single_voter_names_the_file_when_nothing_has_its_records() {
     assert!(matches!(fault, RaftError::DamagedSnapshot { .. }), "{fault}");
     let name = format!("{:020}-{:010}.checkpoint", newest.end_offset, newest.epoch);
     assert!(fault.to_string().contains(&name) && fault.to_string().contains("Restore this file"), "{fault}");
-    // The advice must work.
+    // Follow the error's advice: flipping the bit again restores the file.
     damage(&mut world, 1, flip);
     world.start(1);
     world.create("after");

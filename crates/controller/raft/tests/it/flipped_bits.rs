@@ -1,5 +1,5 @@
-//! Flips a bit in every byte of a batch header in the metadata log on disk. The next start must repair the
-//! log or fail, but never serve incomplete metadata.
+//! Flips a bit in each byte of a batch header in the metadata log on disk. The next startup must either
+//! repair the log or fail, and must never serve incomplete metadata.
 
 use std::{
     fs,

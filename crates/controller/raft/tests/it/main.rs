@@ -1,4 +1,5 @@
-//! The integration tests of this crate. They are one program, because each program takes time to link.
+//! The integration tests of this crate. They form a single binary, because each test binary takes time to
+//! link.
 
 mod alone;
 mod audit;

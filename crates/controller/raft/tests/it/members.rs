@@ -1,5 +1,5 @@
-//! Quorums of several members on simulated disks and networks. Leaders lose power, are cut off and return
-//! without unsynced data. Members receive snapshots, join, leave, and get invalid messages.
+//! Quorums of several members on simulated disks and networks. Leaders lose power, are isolated, and restart
+//! without their unsynced data. Members install snapshots, join, leave, and receive invalid messages.
 
 use ottla_raft::{InitialVoters, Membership, MetadataLog, PeerInfo, Voter, VoterChange};
 use ottla_types::NodeId;
@@ -16,7 +16,7 @@ fn keeps_committed_topics_when_leaders_lose_power() {
         for round in 0..6 {
             world.create(&format!("topic-{round}"));
             let leader = world.elected();
-            // The leader may or may not send this command on before it dies.
+            // The leader may or may not replicate this command before it is killed.
             world.submit(leader, support::create(&format!("unsent-{round}"), 1));
             if round % 2 == 0 {
                 world.process(leader);
@@ -105,7 +105,8 @@ fn keeps_leader_when_one_follower_loses_its_connection() {
     assert_eq!(world.members[&leader].core.as_ref().map(|core| core.status().epoch), epoch);
 }
 
-/// Under load, all threads of a machine may pause. Silence that nobody could hear must not cause an election.
+/// Under load, all threads of a machine may pause. A member that was paused itself must not take the missing
+/// heartbeats as a reason for an election.
 #[test]
 fn keeps_leader_when_all_threads_pause() {
     for seed in 0..20 {
@@ -147,7 +148,8 @@ fn transfers_leadership_when_leader_stops() {
     }
 }
 
-/// Kafka reads only the metadata logs, so it could otherwise elect a member without the last change.
+/// After a clean shutdown, a majority must have the last change in its metadata log. Kafka reads only the
+/// metadata logs, so it could otherwise elect a member that lacks the change.
 #[test]
 fn leaves_last_change_on_a_majority_when_all_stop() {
     for seed in 0..200 {
@@ -160,7 +162,7 @@ fn leaves_last_change_on_a_majority_when_all_stop() {
         world.process(leader);
         let mut random = seed;
         let stops: Vec<_> = (1..=voters).map(|id| (id, next(&mut random) % 6)).collect();
-        // The driver stops a member after one second at the latest.
+        // The driver waits at most one second for a member to resign.
         for ms in 0..1000 {
             for (id, _) in stops.iter().filter(|(_, at)| *at <= ms) {
                 world.with(*id, |core, _| core.resign());
@@ -169,7 +171,7 @@ fn leaves_last_change_on_a_majority_when_all_stop() {
                     world.kill(*id, false);
                 }
             }
-            // A slow member lets the others go ahead.
+            // Stall a random member, so that the others get ahead of it.
             world.stall([stops[usize::try_from(next(&mut random)).expect("64 bits") % stops.len()].0], 1);
         }
         let mut ends: Vec<_> = world.members.values().map(|member| MetadataLog::end(&member.disk)).collect();
@@ -208,8 +210,8 @@ fn installs_snapshot_when_killed_at_any_write() {
     }
 }
 
-/// Voters are synced at once, the metadata log is not. After a power cut, old changes of the voters are
-/// applied again.
+/// The voter set is synced immediately, but the metadata log is not. After a power failure, old voter changes
+/// are therefore applied a second time.
 #[test]
 fn keeps_voters_when_changes_are_applied_twice() {
     let mut world = World::new(5, 2);
@@ -284,8 +286,8 @@ fn resigns_when_leader_commits_its_own_removal() {
     assert!(chosen > 0, "the removed voter was never elected");
 }
 
-/// The change that left a sole voter is committed, but after the power cut not applied yet. The voter must
-/// not campaign before it is.
+/// The change that left a sole voter is committed, but after the power failure it has to be applied again.
+/// The voter must not campaign before that.
 #[test]
 fn elects_sole_voter_after_power_cut() {
     let mut world = World::new(6, 2);
@@ -296,7 +298,7 @@ fn elects_sole_voter_after_power_cut() {
     let token = world.change(leader, gone);
     world.until(5000, |world| world.changed.contains_key(&token));
     assert_eq!(world.changed[&token], Ok(()));
-    // Wait until the removed member is no learner any more, so that the voter is alone.
+    // Wait until the removed member is no longer a learner, so that the voter is alone.
     world.kill(other, false);
     world.skip(310_000);
     world.broker();
@@ -328,7 +330,7 @@ fn adds_and_removes_voters() {
     let token = world.change(follower, add(4));
     assert_eq!(world.refused(token), 6);
 
-    // Only one change at a time. An unreachable node is not added.
+    // Only one change may run at a time, and an unreachable node is not added.
     world.isolate(4);
     let first = world.change(leader, add(4));
     let second = world.change(leader, add(5));
@@ -360,7 +362,7 @@ fn adds_and_removes_voters() {
     world.agree();
     assert!((1..=4).all(|id| !members(&world, id).contains(&leader)));
 
-    // After a power cut of all members the state is the same.
+    // The state survives a power failure of all members.
     for id in 1..=4 {
         world.kill(id, true);
     }
@@ -439,7 +441,8 @@ fn omits_observer_that_new_leader_never_heard() {
     world.until(3000, |world| observers(world) == [2]);
 }
 
-/// No log has the address of an observer. Each new leader learns it from the observer itself.
+/// The address of an observer is not stored in any log, so each new leader must learn it from the observer
+/// itself.
 #[test]
 fn observer_follows_when_all_voters_restart() {
     for reported in [true, false] {
@@ -464,7 +467,7 @@ fn observer_follows_when_all_voters_restart() {
     }
 }
 
-/// An observer that loses its leader, or alone cannot hear it, must not cause an election.
+/// An observer that loses its connection to the leader, or is isolated, must not cause an election.
 #[test]
 fn keeps_leader_when_observer_loses_its_connection() {
     let mut world = World::new(12, 3);
@@ -554,8 +557,8 @@ fn upgrades_static_voters_to_kraft_version_1() {
     assert!((1..=3).all(|id| known(&world, id) == upgraded));
 }
 
-/// A former static voter keeps its plain raft id. Another process with the same node id must not be taken for
-/// it.
+/// A former static voter keeps its raft id, which is not derived from a directory id. Another process with
+/// the same node id must not be mistaken for it.
 #[test]
 fn upgraded_voter_can_leave_return_and_be_replaced() {
     for seed in 0..8 {
@@ -585,7 +588,8 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
         change(&mut world, add(voter(gone)));
         assert_eq!(voters(&world), (1..=3).map(voter).collect::<Vec<_>>());
 
-        // The quorum forgets the voter in between: the leader restarts, or does not hear the voter for long.
+        // The quorum forgets the removed voter before it is added again, either because the leader restarts
+        // or because the voter is silent for a long time.
         change(&mut world, remove(directory(gone)));
         let others: Vec<NodeId> = (1..=3).filter(|id| *id != gone).collect();
         if seed > 0 {
@@ -609,8 +613,8 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
         world.start(others[0]);
         world.agree();
 
-        // The voter's disk is replaced. The new process follows at once. It gets a vote after the old voter's
-        // removal.
+        // The voter's disk is replaced. The new process replicates immediately, but becomes a voter only
+        // after the old voter has been removed.
         let replaced = Voter { directory_id: directory(77), ..voter(gone) };
         world.kill(gone, true);
         world.add_in(gone, directory(77), InitialVoters::Join);
@@ -621,7 +625,7 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
         assert_eq!(voters(&world), (1..=3).map(voter).collect::<Vec<_>>());
         change(&mut world, remove(directory(gone)));
         if seed % 2 == 0 {
-            // The new leader has never heard the old voter.
+            // Restart the others, so that the new leader has never heard from the old voter.
             (1..=3).filter(|id| *id != gone).for_each(|id| world.kill(id, false));
             (1..=3).filter(|id| *id != gone).for_each(|id| world.start(id));
             (1..=3).for_each(|id| world.introduce(id));
@@ -640,8 +644,8 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
     }
 }
 
-/// Every lost directory leaves a learner that is removed only after minutes. This test creates more than the
-/// maximum.
+/// Every lost directory leaves behind a learner that is removed only minutes later. This test creates more
+/// learners than the maximum.
 #[test]
 fn node_follows_after_losing_many_directories() {
     let mut world = World::new(5, 3);
@@ -659,7 +663,7 @@ fn node_follows_after_losing_many_directories() {
     }
 }
 
-/// Invalid messages must not cause a panic or damage a disk. The quorum must continue to work.
+/// Invalid messages must not cause a panic or corrupt a disk, and the quorum must continue to work.
 #[test]
 fn survives_invalid_messages() {
     for seed in 0..30u64 {
@@ -705,7 +709,8 @@ fn random_message(rng: &mut u64) -> ottla_raft::Message {
     }
 }
 
-/// Changes one field of a message. Terms stay low enough: a high term would rightly depose the leader.
+/// Corrupts one field of a message. It avoids plausible higher terms, which would legitimately depose the
+/// leader.
 fn corrupt(message: &mut ottla_raft::Message, rng: &mut u64) {
     let numbers = [0, 1, 2, 3, 17, 1 << 31, 1 << 40, 1 << 62, u64::MAX - 1, u64::MAX];
     let number = numbers[usize::try_from(next(rng) % 10).expect("small")];

@@ -1,4 +1,5 @@
-//! Quorums whose members pause, are cut off in part, or are replaced while they still run.
+//! Quorums whose members pause, suffer partial network partitions, or are replaced while they are still
+//! running.
 
 use ottla_raft::{Core, InitialVoters, PeerInfo};
 use ottla_types::{LeaderEpoch, NodeId};
@@ -10,7 +11,7 @@ fn epoch(world: &World) -> Option<LeaderEpoch> {
     world.members.values().filter_map(|member| Some(member.core.as_ref()?.status().epoch)).max()
 }
 
-/// Returns three voters at rest, their leader, and a follower.
+/// Returns an idle quorum of three voters, its leader, and a follower.
 fn settled(seed: u64) -> (World, NodeId, NodeId) {
     let mut world = World::new(seed, 3);
     world.elected();
@@ -107,7 +108,7 @@ fn keeps_the_successor_when_the_replaced_voter_returns() {
     }
     let leader = world.elected();
 
-    // The successor is silent, and the old process wakes at another address.
+    // While the replacement is down, the old process reappears at another address.
     let raft_id = old.core.as_ref().map(Core::raft_id);
     let seen = PeerInfo { id, directory_id: old.directory, endpoints: voter(50).endpoints };
     world.members.insert(id, old);
@@ -115,7 +116,8 @@ fn keeps_the_successor_when_the_replaced_voter_returns() {
     world.skip(20_000);
     assert_eq!(recorded(&mut world), Some(new));
 
-    // The old disk runs at the voter's address.
+    // The process with the old disk now announces itself at the voter's own address, and becomes the voter
+    // again.
     world.introduce(id);
     world.until(10_000, |world| recorded(world) != Some(new));
 }

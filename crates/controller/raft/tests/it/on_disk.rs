@@ -1,4 +1,5 @@
-//! The driver with a real log dir: contents of `__cluster_metadata-0` after restarts, crashes and damage.
+//! The driver with a real log directory: the contents of `__cluster_metadata-0` after restarts, crashes and
+//! corruption.
 
 use std::{path::Path, sync::Arc};
 
@@ -41,8 +42,8 @@ fn try_start_among(voters: Vec<NodeId>, dir: &Path, max_entries: u64) -> (LogDir
     (logs, node)
 }
 
-/// Changes one letter of a topic's name in the metadata log. Returns the intact segment. The log dir's own
-/// recovery does not check that part.
+/// Corrupts one letter of a topic's name in the metadata log, in a range that the recovery of the log
+/// directory does not verify. Returns the intact segment.
 fn damage(dir: &Path, topic: &str) -> Vec<u8> {
     let segment = dir.join("__cluster_metadata-0/00000000000000000000.log");
     let sound = std::fs::read(&segment).expect("a segment");
@@ -72,7 +73,7 @@ fn keeps_metadata_of_log_dir_after_restart() {
     drop(logs);
 
     let (logs, node) = start(dir);
-    // Any other epoch than the registered one means an unclean shutdown.
+    // A previous broker epoch that differs from the registered one signals an unclean shutdown.
     node.join(epoch - 1);
     let after = node.image();
     assert_eq!(after.topics.len(), 3);
@@ -130,7 +131,7 @@ fn deletes_segments_when_snapshots_cover_them() {
         assert!(bases[0] > begins && bases[0] <= reader.log_start(), "{bases:?} in round {round}");
         let held = reader.segments().iter().map(|segment| segment.base_offset).collect::<Vec<_>>();
         assert_eq!(bases, held, "segments on disk differ from the log's");
-        // The segment that was active at the end of the start is deleted next time.
+        // One segment below the log start offset may remain until the next deletion.
         assert!(
             bases.get(2).is_none_or(|next| *next > reader.log_start()),
             "segments {bases:?} should have been deleted"
@@ -192,7 +193,8 @@ fn restores_lost_files_from_rafts_log() {
     }
 }
 
-/// ADR 0009: if its store is damaged, a single voter continues from the metadata log in a later term.
+/// If its RocksDB store is corrupt, a single voter continues from the metadata log in a later term (ADR
+/// 0009).
 #[test]
 fn single_voter_continues_when_store_is_damaged() {
     let temporary = tempfile::tempdir().expect("a directory");
@@ -224,7 +226,7 @@ fn single_voter_continues_when_store_is_damaged() {
     drop(logs);
 }
 
-/// RocksDB takes a write-ahead log that lacks its second half for the trace of a crash.
+/// RocksDB treats a truncated write-ahead log as the normal result of a crash, so it opens without an error.
 #[test]
 fn single_voter_continues_when_store_has_lost_writes() {
     for kept_percent in [0, 30, 50, 90] {
@@ -287,7 +289,8 @@ fn refuses_to_start_when_damage_cannot_be_repaired() {
         node.create(&format!("more-{number}"), 1);
     }
     node.running.stop();
-    // The log dir's own recovery verifies only records that its checkpoint does not know as synced.
+    // Sync and checkpoint the log, because the recovery of the log directory verifies only the records that
+    // the checkpoint does not list as synced.
     let mut log = SegmentLog::open(&logs, LogConfig::default()).expect("a metadata log");
     log.sync().expect("synced");
     logs.checkpoint().expect("written");
@@ -298,7 +301,7 @@ fn refuses_to_start_when_damage_cannot_be_repaired() {
     let fault = refused.err().expect("the damage is detected");
     assert!(matches!(fault, RaftError::Damaged { offset, .. } if offset > 0), "{fault}");
     drop(logs);
-    // The error message asks for a copy. Restoring one must bring everything back.
+    // The error message tells the operator to restore a copy of the file, which must bring everything back.
     std::fs::write(dir.join("__cluster_metadata-0/00000000000000000000.log"), sound).expect("written");
     let (_logs, node) = start(dir);
     assert_eq!(node.image().topics.len(), 5);

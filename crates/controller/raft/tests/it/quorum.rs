@@ -129,7 +129,7 @@ fn restarted_leader_catches_up_by_snapshot() {
     world.stop(first);
     let second = world.leader().id;
     assert_ne!(first, second);
-    // More entries than raft's log keeps, so that the stopped node needs a snapshot.
+    // Write more entries than the raft log retains, so that the stopped node needs a snapshot.
     for round in 0..40 {
         world.leader().create(&format!("topic-{round}"), 1);
     }

@@ -1,4 +1,5 @@
-//! Voters that lost their state return by themselves, and do not count before that is safe (ADR 0025).
+//! Voters that have lost their state rejoin automatically, and do not count toward a majority until that is
+//! safe (ADR 0025).
 
 use ottla_raft::{
     Change, InitialVoters, Keys, MemoryDisk, Message, MessageType, MetadataLog, VoterChange, raft_id,
@@ -26,13 +27,13 @@ enum Loss {
     Store,
     /// The last entry in the store.
     EndOfStore,
-    /// The metadata log, from an offset that raft's log no longer has.
+    /// The tail of the metadata log, from an offset that the raft log no longer has.
     Log,
 }
 
 const QUORUMS: [Quorum; 3] = [Quorum::Static, Quorum::Dynamic, Quorum::Upgraded];
 const LOSSES: [Loss; 5] = [Loss::Files, Loss::Disk, Loss::Store, Loss::EndOfStore, Loss::Log];
-/// Number of topics in a new world. Raft's log is shortened meanwhile.
+/// Number of topics in a new world, which is enough for the raft log to be compacted.
 const TOPICS: usize = 12;
 
 fn world(seed: u64, quorum: Quorum, count: NodeId) -> World {
@@ -60,7 +61,7 @@ fn delete_keys(disk: &mut MemoryDisk, from: &[u8], to: &[u8]) {
     disk.write(vec![Change::DeleteRange(from.to_vec(), to.to_vec())], true).expect("memory");
 }
 
-/// Stops a member, damages its disk, and starts it again.
+/// Stops a member, destroys the part of its state that `loss` names, and starts it again.
 fn lose(world: &mut World, id: NodeId, loss: Loss) {
     world.kill(id, false);
     let member = world.members.get_mut(&id).expect("a member");
@@ -87,7 +88,8 @@ fn others(world: &World, id: NodeId) -> Vec<NodeId> {
     world.members.keys().copied().filter(|other| *other != id).collect()
 }
 
-/// Waits until a member has its vote back. Shows this with a commit that needs the member.
+/// Waits until a member counts as a voter again, and proves it with a commit whose majority needs that
+/// member.
 fn assert_votes(world: &mut World, id: NodeId) {
     let own = world.members[&id].directory;
     world.until(10_000, |world| {
@@ -124,7 +126,8 @@ fn voter_returns_by_itself_when_it_lost_its_state() {
     }
 }
 
-/// Only the damaged voter and a stopped one had the topic. The third must not be elected.
+/// The topic was stored only by the voter that lost its state and by a stopped voter. The third voter must
+/// not be elected.
 #[test]
 fn keeps_committed_topic_when_damaged_voter_meets_lagging() {
     for (quorum, loss) in QUORUMS.into_iter().flat_map(|quorum| LOSSES.map(|loss| (quorum, loss))) {
@@ -150,7 +153,8 @@ fn keeps_committed_topic_when_damaged_voter_meets_lagging() {
     }
 }
 
-/// The voter had elected a new leader. The old leader must not commit with its help.
+/// The voter helped to elect a new leader before it lost its state. The old leader must not be able to commit
+/// with its help.
 #[test]
 fn commits_nothing_with_a_voter_that_has_not_rejoined() {
     let mut world = world(2, Quorum::Static, 3);
@@ -188,7 +192,7 @@ fn votes_only_in_terms_after_its_loss() {
         world.start(id);
     }
     lose(&mut world, 1, Loss::Files);
-    // The others report within this time, but do not campaign yet.
+    // This is long enough for the other voters to report their state, but too short for them to campaign.
     world.run(200);
     let mut grants = |asked: u64, index: u64| {
         let request = Message {
@@ -243,13 +247,14 @@ fn elects_the_last_intact_voter_when_a_majority_is_damaged() {
     }
 }
 
-/// Nothing on the disk shows this loss.
+/// The whole disk is rolled back to a consistent older state, so only the leader can detect the loss.
 #[test]
 fn rejoins_when_the_leader_knows_of_lost_entries() {
     let mut world = world(5, Quorum::Static, 3);
     let leader = world.elected();
     let id = others(&world, leader)[0];
-    // A power cut restores the keys of the last sync, so a copy is the only way to go back further.
+    // A simulated power failure only goes back to the last sync, so rolling back further needs a copy of the
+    // keys.
     let mut old_keys = Vec::new();
     let mut disk = world.members[&id].disk.clone();
     let mut keep = |key: &[u8], value: &[u8]| {
@@ -338,7 +343,7 @@ fn starts_a_new_cluster_only_when_all_voters_run() {
     assert!((1..=3).all(|id| !world.rejoins(id)));
 }
 
-/// This is also the state of controllers that come from Kafka.
+/// Controllers that are migrated from Kafka are in the same state: they have a metadata log, but no store.
 #[test]
 fn keeps_metadata_logs_when_no_voter_has_a_store() {
     let mut world = world(8, Quorum::Static, 3);
@@ -346,7 +351,7 @@ fn keeps_metadata_logs_when_no_voter_has_a_store() {
     (2..=3).for_each(|id| lose(&mut world, id, Loss::Disk));
     world.skip(10_000);
     assert_eq!((world.leader(), world.topics(1)), (None, TOPICS));
-    // The remedy: one node starts alone.
+    // The remedy is to start one node as the only voter.
     (1..=3).for_each(|id| world.kill(id, true));
     world.members.get_mut(&1).expect("a member").initial_voters = InitialVoters::Static(vec![voter(1)]);
     world.start(1);
@@ -360,7 +365,7 @@ fn keeps_voter_when_a_second_process_has_its_node_id() {
     let id = others(&world, leader)[0];
     lose(&mut world, id, Loss::Disk);
     world.until(3000, |world| world.topics(id) == TOPICS);
-    // The world has one process for each node id, so the test sends the messages of the voter.
+    // The world has only one process per node id, so the test forges the messages of the original voter.
     let alive = Message {
         msg_type: MessageType::MsgHeartbeatResponse.into(),
         from: raft_id(id, directory(id)),

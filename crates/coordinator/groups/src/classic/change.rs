@@ -1,4 +1,4 @@
-//! A classic group that is loaded, or that takes or gives up its place for another type of group.
+//! Starts and stops a classic group when it is loaded, or converted to or from another group type.
 
 use std::{mem, sync::Arc};
 
@@ -9,7 +9,7 @@ use super::ClassicGroup;
 use crate::{ClassicTimer, GroupSnapshot, State, Timer, turn::Turn};
 
 impl ClassicGroup {
-    /// Returns a stable group with the members of a consumer group.
+    /// Returns the stable classic group that results from downgrading a consumer group.
     pub(crate) fn converted(id: Arc<str>, snapshot: &GroupSnapshot) -> Self {
         Self { is_converted: true, ..Self::restore(id, snapshot) }
     }
@@ -22,7 +22,7 @@ impl ClassicGroup {
         self.rebalance(turn, "the group has changed to the classic protocol");
     }
 
-    /// Starts the sessions of all members, and the timer of the present phase.
+    /// Starts the session timers of all members, and the timer of the current rebalance phase.
     pub(crate) fn start_timers(&self, turn: &mut Turn<'_, '_>) {
         for member_id in self.members.keys() {
             self.restart_session(turn, member_id);
@@ -44,7 +44,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Cancels all timers, and tells the members with waiting requests to join again.
+    /// Cancels all timers, and fails pending requests with `REBALANCE_IN_PROGRESS` so that their members
+    /// rejoin.
     pub(crate) fn stop(&mut self, turn: &mut Turn<'_, '_>) {
         self.cancel_timers(turn.timers);
         self.pending_joins.clear();

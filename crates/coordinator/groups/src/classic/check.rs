@@ -1,21 +1,22 @@
-//! Invariants of a group between two decisions.
+//! Invariants of a classic group that must hold between commands.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::ClassicGroup;
 use crate::State;
 
-/// Maximum number of members, and of each member's protocols, with which debug builds check a group.
+/// Debug builds check a group only if it has at most this many members, each with at most this many
+/// protocols.
 const MAX_CHECKED: usize = 8;
 
 impl ClassicGroup {
-    /// True if [`check`](Self::check) is cheap enough for each decision.
+    /// True if [`check`](Self::check) is cheap enough to run after every command.
     pub(crate) fn is_small(&self) -> bool {
         self.members.len() + self.pending_joins.len() <= MAX_CHECKED
             && self.members.values().all(|member| member.protocols.len() <= MAX_CHECKED)
     }
 
-    /// Panics if an invariant is broken, and names it.
+    /// Panics with a description of the first invariant that is violated.
     pub(crate) fn check(&self) {
         let joining = self.members.values().filter(|member| member.join.is_some()).count();
         assert_eq!(self.joining, joining, "waiting joins are counted");
@@ -40,8 +41,8 @@ impl ClassicGroup {
             State::CompletingRebalance | State::Stable => {
                 assert!(!self.members.is_empty(), "a generation has members")
             }
-            // The group may have no members yet. It waits for clients that only got a member id, or for the
-            // end of the initial delay.
+            // The group may have no members, while it waits for clients that have only been given a member id
+            // or for the end of the initial delay.
             State::PreparingRebalance => {}
         }
         if !self.members.is_empty() {
@@ -58,7 +59,8 @@ impl ClassicGroup {
         assert!(!syncs || self.state == State::CompletingRebalance, "syncs wait only in the sync phase");
     }
 
-    /// Panics if a wait has no end. This holds only after the commands of all due timers are decided.
+    /// Panics if a phase, member or pending member id has no timer that would end it. Call this only after
+    /// the commands of all expired timers have been processed.
     #[cfg(test)]
     pub(crate) fn check_timers(&self, timers: &ottla_state_machine::TimerQueue<crate::Timer>) {
         use crate::ClassicTimer;

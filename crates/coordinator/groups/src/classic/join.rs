@@ -1,4 +1,5 @@
-//! JoinGroup: new members, members that join again, and requests that get the current generation.
+//! JoinGroup: adds new members, and either starts a rebalance for a known member or returns the current
+//! generation to it.
 
 use std::sync::Arc;
 
@@ -33,8 +34,8 @@ impl ClassicGroup {
 
     /// True if `group.max.size` allows this member.
     ///
-    /// During a join phase only the waiting members count. If the group is over the limit already, the last
-    /// members to join are refused.
+    /// During the join phase, only the members that have already rejoined count. If the group is over the
+    /// limit, it therefore shrinks by refusing the members that rejoin last.
     fn has_room_for(&self, member_id: &str, max_size: usize) -> bool {
         match self.state {
             State::Empty => true,
@@ -59,7 +60,8 @@ impl ClassicGroup {
             if !join.requires_known_member_id {
                 return self.add_member(turn, from, member_id, join);
             }
-            // KIP-394: if the client never gets this answer, the group has no new member, only an unused id.
+            // KIP-394: only hand out an id for now. If the client never receives this response, it leaves
+            // behind an unused id instead of a member.
             let session_end = turn.after(join.session_timeout_ms.into());
             turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
             turn.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
@@ -81,8 +83,8 @@ impl ClassicGroup {
             self.protocol_type = Some(join.protocol_type.clone());
         }
         let reason = "a new member joins";
-        // A new member sends no heartbeats before its join is answered. This timer removes the member if its
-        // client stops meanwhile.
+        // A new member sends no heartbeats until its JoinGroup completes. This timer removes the member if
+        // its client goes away in the meantime.
         let patience = turn.after(turn.config.new_member_join_timeout_ms.into());
         turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), patience);
         self.insert(Member::joining(member_id, join, from));
@@ -95,7 +97,7 @@ impl ClassicGroup {
         let changed = member.protocols != join.protocols;
         match self.state {
             State::PreparingRebalance => self.rejoin_with_changes(turn, from, join),
-            // The member repeats a join whose answer was lost.
+            // The member is retrying a JoinGroup whose response was lost.
             State::CompletingRebalance if !changed => self.answer_generation(turn, from, &join.member_id),
             State::CompletingRebalance => self.rejoin_with_changes(turn, from, join),
             // The leader joins again to trigger a rebalance, for example because the topic has new
@@ -114,8 +116,8 @@ impl ClassicGroup {
         self.rebalance(turn, "a member joins again");
     }
 
-    /// Stores the protocols and timeouts of a new join. If an older join of this member still waits, the
-    /// older one gets an error.
+    /// Stores the protocols and timeouts of a new JoinGroup. If an older JoinGroup of this member is still
+    /// pending, the older one fails.
     pub(super) fn update_member(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -136,7 +138,7 @@ impl ClassicGroup {
         self.count_offers(&now, true);
     }
 
-    /// Answers with the current generation.
+    /// Responds to a JoinGroup with the current generation.
     pub(super) fn answer_generation(&self, turn: &mut Turn<'_, '_>, to: Token, member_id: &Arc<str>) {
         turn.answer(to, Answer::Join(self.generation_for(member_id)));
     }

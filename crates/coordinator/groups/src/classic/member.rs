@@ -7,7 +7,7 @@ use ottla_state_machine::Token;
 
 use crate::{JoinGroup, MemberSnapshot, Protocol};
 
-/// A member, and its requests that wait for an answer.
+/// A member of a classic group, with its pending requests.
 #[derive(Clone, Debug)]
 pub struct Member {
     /// The member id, assigned by the coordinator.
@@ -18,7 +18,7 @@ pub struct Member {
     pub client_id: Arc<str>,
     /// The address that the member joined from.
     pub client_host: Arc<str>,
-    /// Longest time in milliseconds until the member joins again in a rebalance.
+    /// Time in milliseconds that a rebalance waits for the member to rejoin.
     pub rebalance_timeout_ms: i32,
     /// Longest time in milliseconds without a heartbeat.
     pub session_timeout_ms: i32,
@@ -26,11 +26,12 @@ pub struct Member {
     pub protocols: Vec<Protocol>,
     /// The assignment in the last stable generation.
     pub assignment: Bytes,
-    /// The JoinGroup request that waits.
+    /// The pending JoinGroup request.
     pub(super) join: Option<Token>,
-    /// The SyncGroup request that waits.
+    /// The pending SyncGroup request.
     pub(super) sync: Option<Token>,
-    /// True until the first join is answered. That join fails after `new_member_join_timeout_ms`.
+    /// True until the member's first JoinGroup completes. That request fails after
+    /// `new_member_join_timeout_ms`.
     pub(super) is_new: bool,
 }
 
@@ -78,8 +79,8 @@ impl Member {
         self.instance_id.is_some()
     }
 
-    /// True if the member stays without heartbeats, because one of its requests waits. New members do not,
-    /// because their clients may be gone.
+    /// True if the member's session must not expire, because it has a pending request. This does not apply to
+    /// new members, whose clients may be gone.
     pub(super) fn may_skip_heartbeats(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }

@@ -1,12 +1,12 @@
-//! The memory of a classic group's members.
+//! Estimates the memory usage of a classic group's members.
 
 use super::{ClassicGroup, Member};
 use crate::memory::{MEMBER, MEMBER_MAPS, protocols, text, texts};
 
 impl ClassicGroup {
-    /// Estimates the bytes of the members, and of the ids that wait for a join.
+    /// Estimates the size in bytes of the members and of the pending member ids.
     pub(crate) fn memory(&self) -> usize {
-        // The first node of this map has room for eleven whole members.
+        // The B-tree stores members inline, and even its first node has space for eleven of them.
         let maps = if self.members.is_empty() { 0 } else { MEMBER_MAPS + 6 * size_of::<Member>() };
         let members: usize = self.members.values().map(Member::memory).sum();
         let pending: usize = self.pending_joins.iter().map(|id| MEMBER / 2 + text(id)).sum();

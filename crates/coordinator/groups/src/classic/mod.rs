@@ -9,8 +9,9 @@
 //!                                  a member joins or leaves, or a timeout expires
 //! ```
 //!
-//! Each submodule has one set of rules: [`join`], [`statics`] (static members), [`rebalance`], [`sync`] and
-//! [`presence`] (heartbeats, sessions, leaving). This file has the data and the functions that they share.
+//! Each submodule implements one part of the protocol: [`join`], [`statics`] (static members), [`rebalance`],
+//! [`sync`] and [`presence`] (heartbeats, sessions, leaving). This file has the data and the helpers that
+//! they share.
 
 mod change;
 mod check;
@@ -50,8 +51,8 @@ pub(crate) struct ClassicGroup {
     pub(crate) state: State,
     /// The state before the last change.
     previous: State,
-    /// Wall clock of the last state change in milliseconds. `None` for groups with only offsets, and for old
-    /// records.
+    /// Wall-clock time of the last state change, in milliseconds. `None` for groups that only have offsets,
+    /// and for groups loaded from records of an old version.
     pub(crate) state_since_ms: Option<i64>,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<Arc<str>>,
@@ -69,11 +70,13 @@ pub(crate) struct ClassicGroup {
     /// Members that got the generation but have not sent SyncGroup yet.
     pending_syncs: BTreeSet<Arc<str>>,
     initial_delay: Option<InitialDelay>,
-    /// The old state of a static member that came back, until the log has the record with the new id.
+    /// The previous state of a static member that rejoined with a new member id. It is kept for a rollback
+    /// until the log has accepted the record with the new id.
     replaced: Option<Replaced>,
     /// Topics that the consumers of a stable group read. `None` if they are unknown.
     pub(crate) subscribed: Option<BTreeSet<Arc<str>>>,
-    /// True from a change of type until the next generation. Members may still name protocols of their own.
+    /// True from a downgrade until the next generation. During that time, a member may still name the
+    /// protocol that the consumer group confirmed to it, instead of the group's.
     is_converted: bool,
 }
 
@@ -123,7 +126,7 @@ impl ClassicGroup {
         group
     }
 
-    /// Returns the group as it is logged.
+    /// Returns the state that is written to the group's record.
     pub(crate) fn snapshot(&self) -> GroupSnapshot {
         let picture = |member: &Member| MemberSnapshot {
             member_id: member.id.clone(),
@@ -145,7 +148,7 @@ impl ClassicGroup {
         }
     }
 
-    /// True if the group was logged. A group that only has offsets was not.
+    /// True if the log has a record of the group. A group that only has offsets has none.
     pub(crate) fn has_record(&self) -> bool {
         self.state_since_ms.is_some() || self.protocol_type.is_some() || self.generation != 0
     }
@@ -191,7 +194,7 @@ impl ClassicGroup {
         self.protocol.as_ref().and_then(|protocol| member.metadata(protocol)).unwrap_or_default()
     }
 
-    /// Returns all members for the leader's JoinGroup answer.
+    /// Returns all members for the leader's JoinGroup response.
     fn members_for_leader(&self) -> Vec<JoinedMember> {
         let tell = |member: &Member| JoinedMember {
             member_id: member.id.clone(),
@@ -231,8 +234,8 @@ impl ClassicGroup {
                 .any(|protocol| self.offers.get(&protocol.name).copied().unwrap_or(0) == everyone)
     }
 
-    /// Returns the protocol that all members support and most prefer. Equal votes go to the first name in
-    /// sorted order.
+    /// Returns the protocol that most members prefer among those that all support. A tie goes to the first
+    /// name in sorted order.
     fn choose_protocol(&self) -> Option<Arc<str>> {
         let everyone = self.members.len();
         let common = |protocol: &&Protocol| self.offers.get(&protocol.name).copied().unwrap_or(0) == everyone;
@@ -244,7 +247,7 @@ impl ClassicGroup {
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }
 
-    /// Adds a member. The first member sets the protocol type and becomes the leader.
+    /// Adds a member. The first member becomes the leader.
     fn insert(&mut self, member: Member) {
         self.count_offers(&member.protocols, true);
         self.joining += usize::from(member.join.is_some());
@@ -291,8 +294,8 @@ impl ClassicGroup {
         self.state_since_ms = Some(wall_ms);
     }
 
-    /// Returns the topics of all subscriptions. `None` if the members are no consumers, or if a subscription
-    /// is unreadable.
+    /// Returns the topics of all subscriptions. `None` if the members are not consumers, or if a subscription
+    /// cannot be parsed.
     fn read_subscriptions(&self) -> Option<BTreeSet<Arc<str>>> {
         if !self.has_consumers() {
             return None;

@@ -8,7 +8,7 @@ use super::ClassicGroup;
 use crate::{ClassicTimer, Heartbeat, LeavingMember, LeftMember, OffsetCommit, State, turn::Turn};
 
 impl ClassicGroup {
-    /// Handles a heartbeat. The answer tells the member whether it must join again.
+    /// Handles a heartbeat. The returned code tells the member whether it must rejoin.
     pub(crate) fn heartbeat(&mut self, turn: &mut Turn<'_, '_>, heartbeat: &Heartbeat) -> ErrorCode {
         if let Err(error) = self.validate_member(&heartbeat.member_id, heartbeat.group_instance_id.as_ref()) {
             return error;
@@ -87,8 +87,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Checks that the client may commit: it must be a member of this generation, or the group must be empty.
-    /// In a transaction, the request may lack the member id (KIP-447).
+    /// Checks that the client may commit offsets: it must be a member of the current generation, or the group
+    /// must be empty. A transactional commit may omit the member id (KIP-447).
     pub(crate) fn validate_commit(
         &self,
         commit: &OffsetCommit,

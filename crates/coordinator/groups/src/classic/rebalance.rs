@@ -1,4 +1,5 @@
-//! The join phase: its start, its timeouts, and its end in a new generation.
+//! The join phase of a rebalance, which collects the members' JoinGroup requests and ends with a new
+//! generation.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use ottla_types::ErrorCode;
 use super::ClassicGroup;
 use crate::{Answer, ClassicTimer, Record, State, turn::Turn};
 
-/// Delay of the first rebalance of an empty group, so that more members can join (KIP-134). The delay has one
-/// or more rounds.
+/// Delay of the first rebalance of an empty group, so that more members can join (KIP-134). The delay is
+/// extended by another round as long as new members keep joining, up to the rebalance timeout.
 #[derive(Clone, Debug)]
 pub(super) struct InitialDelay {
     /// Length of the current round.
@@ -94,7 +95,8 @@ impl ClassicGroup {
         self.initial_delay = None;
         self.drop_absent(turn);
         if !self.members.is_empty() && !self.elect_joined_leader() {
-            // Only static members that have not joined are left. Each is removed when its session times out.
+            // Only static members are left, and none of them has rejoined. Keep waiting until one rejoins or
+            // their sessions expire.
             return self.wait_for_joins(turn);
         }
         self.generation = self.generation.wrapping_add(1).max(0);
@@ -156,7 +158,8 @@ impl ClassicGroup {
         self.fail_requests(turn, member.join, member.sync);
     }
 
-    /// Tells a removed member to join again without an id.
+    /// Fails the pending requests of a removed member with `UNKNOWN_MEMBER_ID`, so that it rejoins without a
+    /// member id.
     fn fail_requests(&self, turn: &mut Turn<'_, '_>, join: Option<Token>, sync: Option<Token>) {
         if let Some(waiting) = join {
             turn.refuse_join(waiting, &Arc::from(""), ErrorCode::UNKNOWN_MEMBER_ID);

@@ -1,4 +1,6 @@
-//! Static members (KIP-345) that come back without a member id. They replace their old member.
+//! Static members (KIP-345) that rejoin without a member id, typically after a restart. Such a member gets a
+//! new member id and replaces the member with the same instance id, without a rebalance if the group is
+//! stable and keeps its protocol.
 
 use std::sync::Arc;
 
@@ -8,8 +10,8 @@ use ottla_types::ErrorCode;
 use super::{ClassicGroup, Member};
 use crate::{Answer, ClassicTimer, JoinGroup, Record, State, turn::Turn};
 
-/// The old state of a static member that came back. It is restored if the log refuses the record with the new
-/// id.
+/// The previous state of a replaced static member. It is restored if the log refuses the record with the new
+/// member id.
 #[derive(Clone, Debug)]
 pub(super) struct Replaced {
     member: Member,
@@ -38,22 +40,23 @@ impl ClassicGroup {
             State::Stable if self.protocol == self.choose_protocol() => {
                 self.replaced = replaced;
                 if self.is_converted {
-                    // The record of the downgrade had no subscription for this member.
+                    // The group's record from the downgrade had no subscription for this member.
                     self.subscribed = self.read_subscriptions();
                 }
                 self.resume_static(turn, from, &new_id, &led_before, may_skip);
             }
-            State::Stable => self.rebalance(turn, "a static member came back with other protocols"),
+            State::Stable => self.rebalance(turn, "a static member rejoined with other protocols"),
             // The leader may be computing an assignment with the old id, so the rebalance starts again.
             State::CompletingRebalance => {
-                self.prepare(turn, "a static member came back during the sync phase")
+                self.prepare(turn, "a static member rejoined during the sync phase")
             }
             State::PreparingRebalance => self.complete_join_if_all_joined(turn),
             State::Empty => unreachable!("an empty group has no members, static or not"),
         }
     }
 
-    /// Answers with the current generation and logs the new member id. Other members are not affected.
+    /// Responds with the current generation and writes the new member id to the log. Other members are not
+    /// affected.
     fn resume_static(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -67,8 +70,8 @@ impl ClassicGroup {
         self.joining -= 1;
         let mut answer = self.generation_for(new_id);
         if !may_skip {
-            // KIP-814: an old client cannot skip the assignment. With the old leader id, the client acts as a
-            // follower and asks for its old assignment.
+            // An old client cannot be told to skip the assignment (KIP-814). Naming the old leader id makes
+            // it act as a follower, which only fetches its existing assignment.
             answer.leader = led_before.clone();
         } else if self.is_leader(new_id) {
             answer.skip_assignment = true;
@@ -87,8 +90,8 @@ impl ClassicGroup {
         })
     }
 
-    /// Notes that the log accepted the group's record. The old state of a replaced static member is no longer
-    /// needed.
+    /// Called when the log has accepted the group's record. Drops the previous state of a replaced static
+    /// member, which is no longer needed.
     pub(crate) fn is_logged(&mut self) {
         self.replaced = None;
     }
@@ -104,7 +107,7 @@ impl ClassicGroup {
 
     fn restore_replaced(&mut self, turn: &mut Turn<'_, '_>, former: Replaced) {
         let id = former.member.id.clone();
-        // The error answer must not name the new id, which does not exist any more.
+        // The error response must not contain the new member id, which no longer exists.
         for (_, answer) in &mut turn.answers {
             if let Answer::Join(join) = answer
                 && join.member_id == former.new_id
@@ -124,7 +127,8 @@ impl ClassicGroup {
         self.restart_session(turn, &id);
     }
 
-    /// Gives a member its new id. Requests that wait with the old id are fenced.
+    /// Gives a static member its new member id. Pending requests with the old id fail with
+    /// `FENCED_INSTANCE_ID`.
     fn rename_static(&mut self, turn: &mut Turn<'_, '_>, old_id: &Arc<str>, new_id: &Arc<str>) {
         let led = self.is_leader(old_id);
         let mut member = self.take(old_id).expect("an instance id stands for a member");

@@ -8,22 +8,23 @@ use ottla_codec::text;
 /// Returns the topics of an encoded `ConsumerProtocolSubscription` of any version. `None` if the bytes are
 /// malformed.
 ///
-/// Layout: version (i16), topic count (i32), topics (i16 length and text), user data (i32 length and bytes).
-/// Kafka reads only these fields, which all versions have, and ignores the version. Malformed UTF-8 in a name
-/// is replaced.
+/// Layout: version (i16), topic count (i32), topics (i16 length and string), user data (i32 length and
+/// bytes). Kafka reads only these fields, which all versions have, and ignores the version. Malformed UTF-8
+/// in a name is replaced by U+FFFD.
 pub(super) fn topics(mut bytes: Bytes) -> Option<Vec<Arc<str>>> {
     bytes.try_get_i16().ok()?;
     let topics = array(&mut bytes, string)?;
     user_data(&mut bytes).map(|_| topics)
 }
 
-/// Reads a count (i32) and as many items. Memory grows only with the items that exist.
+/// Reads a count (i32) and that many items. The count comes from the client, so it is not used to preallocate
+/// memory.
 pub(crate) fn array<T>(bytes: &mut Bytes, item: impl Fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
     let count = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
     (0..count).map(|_| item(bytes)).collect()
 }
 
-/// Reads a length (i16) and a text. `None` also for a null text.
+/// Reads a length (i16) and a string. Returns `None` if the string is null or truncated.
 pub(crate) fn string(bytes: &mut Bytes) -> Option<Arc<str>> {
     let length = usize::try_from(bytes.try_get_i16().ok()?).ok()?;
     (length <= bytes.len()).then(|| text::read(bytes.split_to(length)).as_str().into())

@@ -31,7 +31,8 @@ impl ClassicGroup {
             State::Stable => {
                 self.has_synced(turn, &sync.member_id);
                 self.answer_assignment(turn, from, &sync.member_id);
-                // The member counts its session from this answer, and uses its partitions that long.
+                // The member measures its session from this response and keeps using its partitions for that
+                // long, so the coordinator must not expire it earlier.
                 self.restart_session(turn, &sync.member_id);
             }
         }
@@ -45,8 +46,9 @@ impl ClassicGroup {
         // KIP-559: a member that expects another protocol would misread the assignment.
         let differs = |said: &Option<Arc<str>>, known: &Option<Arc<str>>| said.is_some() && said != known;
         if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol_name, &self.protocol) {
-            // KAFKA-21858: the consumer group has confirmed the member's first protocol. Clients take
-            // `INCONSISTENT_GROUP_PROTOCOL` as fatal.
+            // After a downgrade, the member may still name its first protocol, which the consumer group
+            // confirmed to it. Make it rejoin, because clients treat `INCONSISTENT_GROUP_PROTOCOL` as fatal
+            // (KAFKA-21858).
             return Err(match self.is_converted {
                 true => ErrorCode::REBALANCE_IN_PROGRESS,
                 false => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
@@ -55,8 +57,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Makes the group stable with the leader's assignments, logs the group, and answers all waiting members.
-    /// Members without an assignment get an empty one.
+    /// Makes the group stable with the leader's assignments, writes the group's record, and completes all
+    /// pending SyncGroup requests. Members without an assignment get an empty one.
     fn stabilize(&mut self, turn: &mut Turn<'_, '_>, assignments: Vec<(Arc<str>, Bytes)>) {
         let mut assignments: HashMap<Arc<str>, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {

@@ -15,7 +15,8 @@ pub(crate) struct Subscriber<'a> {
     pub(crate) instance_id: Option<&'a str>,
     /// The member's topics, sorted and distinct. All of them exist.
     pub(crate) topics: &'a [TopicId],
-    /// The last target. It may have partitions that are gone, not subscribed, or also in another's target.
+    /// The member's previous target assignment. It may contain partitions that no longer exist, that the
+    /// member no longer subscribes to, or that are also in another member's target.
     pub(crate) previous: &'a BTreeSet<TopicPartitionId>,
 }
 
@@ -38,12 +39,14 @@ impl Assignor {
     }
 }
 
-/// Gives each subscriber of a topic one range of its partitions. The first ranges are longer by one.
+/// Gives each subscriber of a topic one contiguous range of its partitions. If they do not divide evenly, the
+/// first ranges get one more.
 fn assign_ranges(
     members: &[Subscriber<'_>],
     partitions: &BTreeMap<TopicId, i32>,
 ) -> Vec<BTreeSet<TopicPartitionId>> {
-    // Static members come first, by instance id. So they keep their ranges when their member ids change.
+    // Static members come first, ordered by instance id, so that they keep their ranges when their member ids
+    // change.
     let mut order: Vec<usize> = (0..members.len()).collect();
     order.shared_sort_by_key(|&member| (members[member].instance_id.is_none(), members[member].instance_id));
     let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();

@@ -1,7 +1,8 @@
 //! Members of a consumer group that use the classic protocol.
 //!
-//! Such a member is always a follower, and its generation is its member epoch. Each JoinGroup is one step of
-//! its reconciliation. A heartbeat tells it to join when it can take the next step.
+//! The coordinator computes the assignment, so such a member is always told that it is a follower, and its
+//! generation is its member epoch. Each JoinGroup performs one step of its reconciliation. When the member
+//! can take the next step, its heartbeat returns `REBALANCE_IN_PROGRESS` to make it rejoin.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -19,7 +20,7 @@ use crate::{
 };
 
 impl JoinGroup {
-    /// True if the response only hands out a member id (KIP-394). The subscription does not count yet.
+    /// True if the response only hands out a member id (KIP-394), in which case the subscription is ignored.
     pub(crate) fn only_asks_for_id(&self) -> bool {
         self.member_id.is_empty() && self.group_instance_id.is_none() && self.requires_known_member_id
     }
@@ -28,7 +29,8 @@ impl JoinGroup {
 impl ConsumerGroup {
     /// Returns the first of `protocols` that all classic members support.
     pub(crate) fn shared_protocol(&self, protocols: &[Protocol]) -> Option<Arc<str>> {
-        // By name: the number of members in a row that support the protocol.
+        // A protocol's count advances only if all earlier members support it too, so a member that lists it
+        // twice counts once.
         let mut counts: HashMap<&str, usize> = protocols.iter().map(|it| (&*it.name, 0)).collect();
         let mut members = 0;
         for classic in self.profiles.values().filter_map(|profile| profile.details.classic.as_ref()) {
@@ -81,7 +83,7 @@ impl ConsumerGroup {
         self.assign(turn);
         self.reconcile(turn, id, Some(&subscription.owned), resubscribed);
         self.restart_session(turn, id);
-        // The time to join becomes the time to sync.
+        // Restart the rebalance timer, which now limits the wait for the member's SyncGroup.
         self.cancel_rebalance_timer(turn, id);
         self.start_rebalance_timer(turn, id);
         let generation_id = self.current(id).epoch;
@@ -132,11 +134,12 @@ impl ConsumerGroup {
             return error;
         }
         self.restart_session(turn, id);
-        // Classic clients do not expect that error in a heartbeat.
+        // Classic clients do not expect `COORDINATOR_LOAD_IN_PROGRESS` in a heartbeat response.
         if self.check_no_expulsion(turn).is_err() {
             return ErrorCode::NONE;
         }
-        // The group may have only classic members, if it must not be downgraded.
+        // Classic heartbeats must also drive the assignment, because a group that cannot be downgraded may
+        // have only classic members.
         self.follow_topics(turn, false);
         self.assign(turn);
         let current = self.current(id);
@@ -150,7 +153,7 @@ impl ConsumerGroup {
             return ErrorCode::NONE;
         }
         // If the log refuses this heartbeat's records, the rebalance is undone and the member is never told
-        // to join. So the timeout begins only with the next heartbeat.
+        // to rejoin. The rebalance timer therefore starts only with a heartbeat that writes nothing.
         if turn.records.is_empty() {
             self.start_rebalance_timer(turn, id);
         }

@@ -1,4 +1,5 @@
-//! Subscriptions and assignments inside the messages of classic consumers.
+//! The embedded consumer protocol: the subscriptions and assignments inside the JoinGroup and SyncGroup
+//! messages of classic consumers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -11,7 +11,8 @@ use crate::{
     turn::Turn,
 };
 
-/// True if the names have more than 1 MiB. The record of the member would not fit into a batch.
+/// True if the topic names total more than 1 MiB, in which case the member's record would not fit into a
+/// batch.
 pub(crate) fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
     let mut bytes = 0;
     topics.iter().any(|name| {
@@ -21,7 +22,7 @@ pub(crate) fn is_too_large(topics: &BTreeSet<Arc<str>>) -> bool {
 }
 
 impl ConsumerHeartbeat {
-    /// Checks the request by itself.
+    /// Performs the checks that do not depend on the state of the group.
     pub(crate) fn check(&self, config: &GroupsConfig) -> Result<(), ApiError> {
         let joins = self.member.joins();
         let epoch = self.member.member_epoch;
@@ -36,7 +37,7 @@ impl ConsumerHeartbeat {
         } else if epoch < AWAY_EPOCH {
             return invalid("MemberEpoch is invalid.");
         } else if self.topics.as_deref().is_some_and(is_too_large) {
-            return invalid("SubscribedTopicNames has more than 1 MiB. Use a regular expression.");
+            return invalid("SubscribedTopicNames is larger than 1 MiB. Use a regular expression.");
         }
         let names = || config.consumer.assignors.iter().map(|assignor| assignor.name());
         match self.assignor.as_deref().filter(|wanted| names().all(|name| name != *wanted)) {
@@ -50,8 +51,8 @@ impl ConsumerHeartbeat {
         }
     }
 
-    /// True if the request has all fields. A client sends them after an error, so it may have lost a
-    /// response.
+    /// True if the request has all fields. A client sends a full request after an error, so it may have
+    /// missed a response and needs its assignment again.
     fn is_full(&self) -> bool {
         self.member.rebalance_timeout_ms.is_some()
             && (self.topics.is_some() || self.regex.is_some())
@@ -95,8 +96,8 @@ impl ConsumerGroup {
         Ok(self.confirm(turn, id, changed || beat.is_full()))
     }
 
-    /// Stores a member's data, and starts a new epoch if its subscription or the topics have changed. Returns
-    /// true if the member has another subscription.
+    /// Stores a member's data, and bumps the group epoch if its subscription or the topic metadata has
+    /// changed. Returns true if the subscription has changed.
     pub(super) fn subscribe(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -115,14 +116,15 @@ impl ConsumerGroup {
         if other_regex {
             self.drop_unused_regexes(turn);
         }
-        // The epoch for a new regular expression starts when its topics are known.
+        // For a new regular expression, the epoch is bumped only once the expression is resolved.
         let is_resolved = new.details.regex.is_empty() || self.own.resolved.contains_key(&new.details.regex);
         let other_assignor = assignor != self.own.assignor(turn.config);
         self.follow_topics(turn, other_topics || (other_regex && is_resolved) || other_assignor);
         other_topics || other_regex
     }
 
-    /// Starts a new epoch if `needs_epoch` is true, or if the group's topics have changed in the cluster.
+    /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
+    /// changed.
     pub(super) fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
         let version = Some(turn.cluster.topics_version);
         if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {

@@ -20,8 +20,8 @@ use crate::{
 };
 
 impl ConsumerGroup {
-    /// True if the group may become a classic group, when the members `gone` go and `added` classic ones
-    /// come.
+    /// True if the group may be downgraded to a classic group once the members `gone` have left and `added`
+    /// classic members have joined.
     pub(crate) fn may_downgrade_without(&self, turn: &Turn<'_, '_>, gone: &[Arc<str>], added: usize) -> bool {
         let is_classic = |id: &Arc<str>| self.profiles.get(id).is_some_and(|it| it.details.classic.is_some());
         turn.config.consumer.migration_policy.downgrade
@@ -35,7 +35,8 @@ impl ConsumerGroup {
             && self.profiles.keys().all(|id| is_classic(id) || gone.binary_search(id).is_ok())
     }
 
-    /// True if every member has its target. A static member that is away counts, if it has its target.
+    /// True if every member owns exactly its target assignment. A static member that has left temporarily
+    /// counts if it still owns its target.
     pub(crate) fn is_settled(&self) -> bool {
         let has_target = |it: &MemberView<Consumer>| {
             it.current.state == MemberState::Stable
@@ -46,7 +47,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Returns a member as the record of a classic group has it.
+/// Converts a member for the record of the downgraded classic group.
 pub(crate) fn downgraded(
     member: &MemberView<Consumer>,
     protocol: &str,
@@ -57,7 +58,8 @@ pub(crate) fn downgraded(
     let classic = member.profile.details.classic.as_ref();
     let offer = classic.and_then(|classic| classic.protocols.iter().find(|offer| &*offer.name == protocol));
     let subscription = offer.map_or(NO_TOPICS, |offer| offer.metadata.clone());
-    // A later upgrade must know the partitions that the member has not given up yet.
+    // Include the partitions that are pending revocation, because a later upgrade must know that the member
+    // still owns them.
     let partitions = member.current.assigned.keys().chain(member.current.revoking.keys());
     MemberSnapshot {
         member_id: member.id.clone(),
@@ -71,7 +73,7 @@ pub(crate) fn downgraded(
     }
 }
 
-/// Returns the consumer group with the members of a classic group. The error is the reason against it.
+/// Converts a classic group and its members to a consumer group. The error says why that is not possible.
 pub(crate) fn upgraded(
     classic: &ClassicGroup,
     turn: &mut Turn<'_, '_>,
@@ -86,13 +88,15 @@ pub(crate) fn upgraded(
     let members =
         classic.members.values().map(|member| upgraded_member(classic, member, &turn.cluster.image));
     let mut members = members.collect::<Result<Vec<_>, _>>()?;
-    // Kafka cannot load a group in which two members have one partition.
+    // Give each partition to one member only, because Kafka cannot load a group in which two members own the
+    // same partition.
     let mut taken = HashSet::new();
     let is_stable = classic.state == crate::State::Stable;
     for member in &mut members {
         member.partitions.retain(|partition| taken.insert(*partition));
     }
-    // A rebalance may have cleared the assignments, while cooperative members go on reading.
+    // A rebalance may have cleared the assignments while cooperative members continue to consume, so also use
+    // the partitions that they reported as owned.
     if !is_stable {
         for member in members.iter_mut() {
             member.partitions.extend(member.claimed.iter().filter(|partition| taken.insert(**partition)));
@@ -107,26 +111,27 @@ pub(crate) fn upgraded(
         group.apply(ModernRecord::Target(id.clone(), Some(Arc::new(partitions))));
         group.apply(ModernRecord::Current(id.clone(), Some(Arc::new(current))));
     }
-    // Another hash starts a new epoch, which completes an unfinished assignment of the classic group.
+    // If the classic group's assignment is incomplete, store a hash that does not match. That bumps the group
+    // epoch, and the new target assignment covers all partitions.
     let topics = group.own.existing_topics(&turn.cluster.image);
     let is_complete = is_stable
         && topics.values().all(|it| {
             it.iter().all(|(partition, _)| taken.contains(&TopicPartitionId { topic: it.id, partition }))
         });
     let topics_hash = if is_complete { turn.cluster.hash(topics.keys()) } else { 0 };
-    // A member must never get epoch 0, which means a join.
+    // A member must never get epoch 0, which in a heartbeat means that it is joining.
     let epoch = epoch.max(1);
     group.apply(ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
     group.apply(ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: 0 })));
     Ok(group)
 }
 
-/// A member of a classic group, as a consumer group will have it.
+/// A member of a classic group, converted for the consumer group.
 struct Upgraded {
     profile: Profile<Consumer>,
     /// The assignment from the leader.
     partitions: BTreeSet<TopicPartitionId>,
-    /// The partitions that the member had at its last join.
+    /// The partitions that the member reported as owned in its last JoinGroup.
     claimed: BTreeSet<TopicPartitionId>,
 }
 

@@ -1,4 +1,5 @@
-//! Subscriptions by regular expression. [`Work`] finds their topics, one job per group at a time.
+//! Subscriptions by regular expression. Matching against all topics can be slow, so the expressions are
+//! resolved in the background as [`Work`], with at most one job per group at a time.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,25 +10,27 @@ use ottla_types::{CollectTree, Millis};
 use super::{ConsumerCommand, ConsumerFact, ConsumerGroup, Resolved, ResolvedRegex, TopicFilter};
 use crate::{Command, Work, modern::ModernRecord, turn::Turn};
 
-/// Shortest and longest pause in milliseconds between two refreshes after changes of topics or ACLs. Between
-/// these, the pause is a millisecond per topic. So a refresh takes a fixed share of the time.
+/// Minimum and maximum interval in milliseconds between two refreshes that are caused by changes of topics or
+/// ACLs. Within these bounds the interval is one millisecond per topic, so that refreshing takes a constant
+/// fraction of the time.
 const MIN_PAUSE_MS: i64 = 1_000;
 const MAX_PAUSE_MS: i64 = 10_000;
 
-/// Bytes of topic names after which a batch of results ends. The other expressions follow with the next
-/// refresh.
+/// Once the results of one refresh exceed this many bytes of names, the remaining expressions are left for
+/// the next refresh. This limits the size of the batch.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The state of the refreshes of a group. It is not logged, so a new coordinator resolves everything again.
+/// The state of a group's refreshes. It is not persisted, so a new coordinator resolves all expressions
+/// again.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Refresh {
     job: Option<u64>,
-    /// Start of the last refresh of all expressions, and the version of the names that it had.
+    /// Start time of the last refresh of all expressions, and the `names_version` that it used.
     last: Option<(Millis, u64)>,
 }
 
 impl Refresh {
-    /// Lets the next heartbeat resolve all expressions again.
+    /// Makes the next heartbeat resolve all expressions again.
     pub(super) fn repeat(&mut self) {
         self.last = None;
     }
@@ -41,8 +44,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Starts to resolve new expressions, or all if topics may have changed. As in Kafka, the permissions are
-    /// those of the member whose heartbeat starts the work.
+    /// Starts resolving the new expressions, or all of them if the topics may have changed. As in Kafka,
+    /// topics are filtered by the permissions of the member whose heartbeat starts the work.
     pub(super) fn resolve_regexes(&mut self, turn: &mut Turn<'_, '_>, may_describe: Option<&TopicFilter>) {
         let state = &mut self.own;
         if state.regexes.is_empty() || state.refresh.job.is_some() {
@@ -83,12 +86,13 @@ impl ConsumerGroup {
         }));
     }
 
-    /// Logs the expressions whose topics are new or different.
+    /// Writes records for the expressions that are new or whose topics have changed.
     pub(crate) fn resolved(&mut self, turn: &mut Turn<'_, '_>, resolved: Resolved) {
         if self.own.refresh.job.take_if(|job| *job == resolved.job).is_none() {
             return;
         }
-        // A member that has changed to an expression without topics may still have a target.
+        // A member that has switched to an expression that matches nothing may still have a target
+        // assignment, which only a new epoch removes.
         let members = self.members();
         let with_target: BTreeSet<&Arc<str>> = members
             .iter()
@@ -116,7 +120,8 @@ impl ConsumerGroup {
     }
 }
 
-/// Returns the topics that match. An expression from Kafka's log may be too costly here: it matches nothing.
+/// Returns the matching topics. An expression in a log that Kafka wrote may be too expensive for Ottla to
+/// accept, in which case it matches nothing.
 fn matching(regex: &str, image: &Image, may_describe: Option<&TopicFilter>) -> BTreeSet<Arc<str>> {
     let Some(pattern) = Pattern::new(regex) else { return BTreeSet::new() };
     let names = image.topics.iter().map(|topic| &topic.name).filter(|name| pattern.matches(name));

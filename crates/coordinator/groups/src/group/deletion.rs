@@ -32,7 +32,8 @@ impl Group {
     /// Deletes the offsets of these partitions. Returns one error code per topic.
     ///
     /// # Errors
-    /// `NON_EMPTY_GROUP` if the group has members whose subscriptions the coordinator cannot know.
+    /// `NON_EMPTY_GROUP` if the group has members whose subscriptions the coordinator cannot know, and
+    /// `GROUP_ID_NOT_FOUND` for a share group.
     pub(crate) fn delete_offsets(
         &self,
         turn: &mut Turn<'_, '_>,
@@ -65,8 +66,8 @@ impl Group {
         Ok(errors)
     }
 
-    /// Deletes the offsets of deleted topics. An offset for a newer topic of the same name stays. `ids` has
-    /// the deleted topics by name.
+    /// Deletes the offsets of deleted topics, but keeps offsets for a newer topic of the same name. `ids`
+    /// maps the names of the deleted topics to their ids.
     pub(crate) fn delete_topics(&self, turn: &mut Turn<'_, '_>, ids: &HashMap<&str, TopicId>) {
         let before = turn.records.len();
         for topic in self.offsets.topic_names() {

@@ -1,22 +1,22 @@
 //! Expiry of offsets (KIP-211). An empty group without offsets is deleted too.
 //!
-//! Kafka checks all groups every `offsets.retention.check.interval.ms`. In Ottla, each group has one timer
-//! for its next expiry. So groups without expiring offsets cost no time.
+//! Kafka scans all groups every `offsets.retention.check.interval.ms`. In Ottla, each group instead has one
+//! timer for its next expiry, so that groups without expiring offsets cost nothing.
 
 use std::sync::Arc;
 
 use super::{Group, Members};
 use crate::{CommittedOffset, Record, State, Timer, turn::Turn};
 
-/// The time from which an offset's age counts.
+/// The point in time from which an offset's retention is measured.
 enum Base<'a> {
     /// Offsets of this group do not expire now.
     Never,
-    /// The time when the group became empty, or the commit if that time is unknown.
+    /// The time when the group became empty, or the commit time if that is unknown.
     Emptied(Option<i64>),
-    /// The commit, because the group never had members.
+    /// The commit time, because the group never had members.
     Commit,
-    /// The commit. Offsets of topics that these members subscribe to do not expire.
+    /// The commit time. Offsets of topics that these members subscribe to do not expire.
     Unread(&'a Members),
 }
 
@@ -30,13 +30,15 @@ fn base(members: &Members) -> Base<'_> {
     }
 }
 
-/// Returns when this offset expires by the wall clock, if it can expire now.
+/// Returns the wall-clock time at which this offset expires, or `None` if it cannot expire in the group's
+/// current state.
 fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, retention_ms: i64) -> Option<i64> {
     let from = match base {
         Base::Never => return None,
         Base::Unread(members) if members.is_subscribed_to(topic) => return None,
         Base::Unread(_) | Base::Commit => offset.commit_timestamp_ms,
-        // The members of a copied group are in another cluster.
+        // A mirrored group is empty here although it may have members in the source cluster, so a later
+        // commit extends the retention.
         Base::Emptied(Some(since)) if offset.is_copied => offset.commit_timestamp_ms.max(*since),
         Base::Emptied(since) => since.unwrap_or(offset.commit_timestamp_ms),
     };
@@ -44,8 +46,8 @@ fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, reten
 }
 
 impl Group {
-    /// Returns the state that decides which offsets of a classic group expire. Modern groups ask for a check
-    /// when their topics change.
+    /// Returns the state that determines which offsets of a classic group can expire. Modern groups instead
+    /// request a check themselves when their topics change.
     pub(crate) fn expiry_inputs(&self) -> Option<(State, i32)> {
         if let Members::Classic(group) = &self.members { Some((group.state, group.generation)) } else { None }
     }
@@ -60,7 +62,7 @@ impl Group {
         self.members.is_empty() && !matches!(self.members, Members::Share(_))
     }
 
-    /// Replaces the time of the next expiry check. Cancels the check if nothing can expire.
+    /// Reschedules the next expiry check, or cancels it if nothing can expire.
     pub(crate) fn schedule_expiry(&self, turn: &mut Turn<'_, '_>) {
         let timer = Timer::Expiry(self.id.clone());
         let retention_ms = turn.config.offsets_retention_ms;

@@ -1,4 +1,5 @@
-//! Changes the type of a group when members of the classic and the consumer protocol come and go.
+//! Online migration: upgrades a classic group to a consumer group, or downgrades it, as members of the two
+//! protocols join and leave.
 
 use std::sync::Arc;
 
@@ -56,8 +57,8 @@ impl Group {
             group.own.skips_downgrade = false;
             return group.remove(turn, ids, reason);
         };
-        // The record still has the leaving members. After a change of coordinator, their sessions expire and
-        // start the rebalance again.
+        // The record of the downgraded group still contains the leaving members. If the coordinator fails
+        // over before the rebalance completes, their sessions expire and trigger it again.
         if let Some(classic) = self.downgrade(turn, &protocol) {
             classic.rebalance_without(turn, ids);
         }
@@ -74,7 +75,7 @@ impl Group {
     ) {
         let Some(classic) = self.downgrade(turn, protocol) else { return };
         classic.join(turn, from, join);
-        // KAFKA-20273: nothing else would bring the assignment up to date.
+        // Rebalance, because nothing else would bring the assignment up to date (KAFKA-20273).
         if !is_settled {
             classic.rebalance_without(turn, &[]);
         }
@@ -82,7 +83,8 @@ impl Group {
 
     fn downgrade(&mut self, turn: &mut Turn<'_, '_>, protocol: &Arc<str>) -> Option<&mut ClassicGroup> {
         let Members::Consumer(group) = &mut self.members else { return None };
-        // An undo restores this flag with the group. So a refused downgrade is not repeated for ever.
+        // If the log refuses the downgrade, the undo restores the consumer group with this flag set, so that
+        // the downgrade is not retried forever.
         group.own.skips_downgrade = true;
         let members = group.members();
         let session_ms = group.session_timeout_ms(turn);
@@ -147,7 +149,7 @@ impl Group {
         Ok(())
     }
 
-    /// Handles a LeaveGroup for a consumer group. Tools remove members of both protocols with it.
+    /// Handles a LeaveGroup for a consumer group. Admin tools use it to remove members of either protocol.
     pub(crate) fn leave_consumer_group(
         &mut self,
         turn: &mut Turn<'_, '_>,

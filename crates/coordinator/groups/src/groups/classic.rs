@@ -35,7 +35,7 @@ impl Groups {
         let id = join.group_id.clone();
         let member_id = join.member_id.clone();
         let refuse = |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&member_id, error)));
-        // In Kafka, groups of the other types do not repeat the member id.
+        // As in Kafka, an error from a group of another type does not echo the member id.
         let refuse_without_id =
             |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&Arc::default(), error)));
         let members = self.groups.get(&id).map(|group| &group.members);
@@ -152,8 +152,8 @@ impl Group {
             group.join(turn, from, join);
         }
         if is_new && turn.records.len() == before {
-            // Kafka logs a new group as soon as a member wants to join, even if the member is refused. The
-            // next expiry check deletes the group if it is still empty.
+            // Kafka writes the record of a new group on the first JoinGroup, even if the member is refused.
+            // The next expiry check deletes the group if it is still empty.
             let value = GroupSnapshot { state_since_ms: Some(turn.wall_ms()), ..GroupSnapshot::default() };
             turn.records.push(Record::Group { group: self.id.clone(), value });
         }

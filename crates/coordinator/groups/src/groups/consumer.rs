@@ -1,4 +1,4 @@
-//! Passes commands to consumer groups.
+//! Dispatches commands to consumer groups.
 
 use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::ApiError;

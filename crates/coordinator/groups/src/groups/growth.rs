@@ -1,4 +1,5 @@
-//! The memory of all groups of a partition, and the commands that create a group.
+//! Estimates for the coordinator's memory limit: the size of all groups of a partition, and the size of the
+//! group that a command would create.
 
 use super::Groups;
 use crate::{
@@ -17,8 +18,9 @@ impl Groups {
         self.groups.values().map(Group::memory).sum::<usize>() + self.open.memory()
     }
 
-    /// Returns the bytes of a new group with its first member or offsets. An existing group may always grow,
-    /// because a refusal would stop an application that has not caused the shortage.
+    /// Estimates the size in bytes of the group that `command` creates, with its first member or offsets.
+    /// Returns 0 for an existing group, which may always grow, because refusing it would stop an application
+    /// that has not caused the shortage.
     pub(super) fn growth_of(&self, command: &Command) -> usize {
         match command {
             Command::Classic(ClassicCommand::Join(join)) => self.growth_of_join(join),
@@ -45,7 +47,7 @@ impl Groups {
 
     fn growth_of_join(&self, join: &JoinGroup) -> usize {
         self.if_new(&join.group_id, &|| {
-            // A member id begins with the client id.
+            // The client id counts twice, because the member id begins with it.
             let names = 2 * memory::text(&join.client_id) + memory::texts(&join.group_instance_id);
             MEMBER_MAPS + MEMBER + names + memory::protocols(&join.protocols)
         })

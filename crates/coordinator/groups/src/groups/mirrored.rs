@@ -1,4 +1,4 @@
-//! Offsets that a mirror copies from another cluster (docs/adr/0079).
+//! Committed offsets that a mirror replicates from its source cluster (ADR 0079).
 
 use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ErrorCode, TopicPartition};
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl CopyOffsets {
-    /// An unchanged offset is written again after this fraction of its retention, so that it does not expire.
+    /// How many times per retention period an unchanged offset is rewritten, so that it does not expire.
     pub const RENEWALS_PER_RETENTION: i64 = 8;
 }
 
@@ -56,7 +56,8 @@ impl Groups {
             if end < old.offset {
                 value = CommittedOffset { offset: end, leader_epoch: -1, ..value };
             }
-            // A later record would win against the offset of an open transaction.
+            // Do not renew an offset that an open transaction is about to replace, because the renewal would
+            // come later in the log and override the transaction's offset.
             if needs_renewal(&turn, old) && offsets.is_some_and(|it| !it.is_unstable(topic, partition)) {
                 value.commit_timestamp_ms = turn.wall_ms();
             }

@@ -1,4 +1,4 @@
-//! Requests about committed offsets. Each function finds the group, or answers that there is none.
+//! Dispatches the requests about committed offsets, and handles those for groups that do not exist.
 
 use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
@@ -50,7 +50,7 @@ impl Groups {
         let members = group.map(|group| &group.members);
         let valid = match members {
             Some(members) => members.validate_commit(commit, producer.is_some()),
-            // A tool or a consumer without group management commits. The first commit creates the group.
+            // The commit is from a tool or from a consumer without group management, and creates the group.
             None if commit.generation_id < 0 => Ok(()),
             None if commit.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
@@ -65,7 +65,8 @@ impl Groups {
                 let errors = offsets::commit(&mut turn, commit);
                 // If later commits postpone the expiry, this check schedules the next one.
                 let in_ms = commit.retention_time_ms.unwrap_or(turn.config.offsets_retention_ms);
-                // A commit without records creates no group, and its timer would take uncounted memory.
+                // A commit without records creates no group, so a timer for it would use memory that is not
+                // accounted for.
                 if !turn.records.is_empty() {
                     turn.check_expiry_within(&commit.group_id, in_ms);
                 }
@@ -83,7 +84,7 @@ impl Groups {
 
     fn end_transaction(&mut self, ctx: &mut Ctx<'_>, from: Token, end: &EndTransaction) -> Decided {
         let mut turn = self.shared.turn(ctx);
-        // Offsets in open transactions do not expire, so these groups may have no expiry check planned.
+        // Offsets in open transactions do not expire, so these groups may have no expiry check scheduled.
         for group in self.open.groups(end.producer.0) {
             turn.check_expiry_within(group, 0);
         }

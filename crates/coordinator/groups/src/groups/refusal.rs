@@ -1,4 +1,8 @@
-//! Decisions whose records the log may refuse: their undo, and the repair of a log that lacks tombstones.
+//! Rolls back decisions whose records the log refuses, and writes tombstones that are missing from the log.
+//!
+//! A decision changes the members of a group before its records are appended (ADR 0030). The [`Journal`]
+//! remembers how to reverse each change, so that the group in memory can be brought back in line with the log
+//! if an append fails.
 
 use std::{collections::HashMap, mem, sync::Arc};
 
@@ -13,10 +17,10 @@ use crate::{
     turn::{Turn, Undo},
 };
 
-/// Pause in milliseconds before a repair is tried again.
+/// Delay in milliseconds before a repair is retried.
 const REPAIR_PAUSE_MS: i64 = 5_000;
 
-/// The changes of the latest decision. They are undone if the log refuses their records.
+/// The undo log of the latest decision, which is used if the log refuses the decision's records.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
     pub(super) group: Arc<str>,
@@ -39,7 +43,8 @@ impl Journal {
     ) {
         let Some(group) = groups.get_mut(&self.group) else { return };
         let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
-        // A failed request has changed at most a member's profile. That undo must not disturb the group.
+        // A failed request has changed at most a member's profile. Undoing only that must not restart the
+        // group's timers and background work.
         let is_slight = undone.iter().all(|(_, undo)| {
             matches!(
                 undo,
@@ -79,7 +84,7 @@ impl Journal {
         match &mut group.members {
             members if is_restored => {
                 members.start_timers(turn);
-                // The downgrade has stopped the timer of an expulsion, too.
+                // The downgrade also canceled the timer that removes inconsistent members.
                 if let Members::Consumer(restored) = members {
                     restored.expel_inconsistent(turn);
                 }
@@ -94,7 +99,7 @@ impl Journal {
 }
 
 impl Groups {
-    /// Undoes changes of groups whose records the log refused, and turns the answers into errors.
+    /// Undoes the changes whose records the log refused, and turns the responses into errors.
     pub(super) fn undo(&mut self, ctx: &mut Ctx<'_>, decision: Decided, error: ErrorCode) -> Decided {
         let mut turn = self.shared.turn(ctx);
         turn.answers
@@ -120,7 +125,8 @@ impl Groups {
         let accepted = self.journal.records.saturating_sub(decision.records.len());
         let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore));
         self.journal.undo_from(accepted, &mut self.groups, &mut turn);
-        // Clients get this code for a batch that is too large.
+        // `UNKNOWN_SERVER_ERROR` is the code for a batch that is too large. If a large assignment was refused
+        // with it, pause reconciliation instead of retrying on every heartbeat.
         let is_large = |record: &Record| match record {
             Record::Consumer(_, ModernRecord::Current(_, Some(current))) => current.assigned.len() > SMALL,
             Record::Streams(_, ModernRecord::Current(_, Some(current))) => current.assigned.len() > SMALL,
@@ -148,20 +154,24 @@ impl Groups {
         turn.finish()
     }
 
-    /// Removes the keys of a group's earlier types from the log. After a compaction, these keys would bring
-    /// back old members, and Kafka could not load the partition.
+    /// Writes the missing tombstones for the keys of a group's earlier types. Otherwise these keys would
+    /// bring back old members after compaction, and Kafka could not load the partition.
     ///
-    /// Kafka refuses a tombstone of another type than the group's. So the group is removed and written again.
+    /// Kafka rejects a tombstone whose type differs from the group's current type. The current group is
+    /// therefore deleted first, and written again after the missing tombstones.
     pub(super) fn repair(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>) -> Decided {
         let mut turn = self.shared.turn(ctx);
         let members = self.groups.get(id).map(|group| &group.members).filter(|it| it.has_records());
         if matches!(members, Some(Members::Classic(it)) if !matches!(it.state, State::Stable | State::Empty))
         {
-            // The log must not get the state of an unfinished rebalance.
+            // Retry later, because the state of an unfinished rebalance must not be written to the log.
             turn.timers.set(Timer::Repair(id.clone()), turn.after(REPAIR_PAUSE_MS));
         } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
         {
-            turn.notes.push(format!("Removing {} records of an earlier type of group {id}", missing.len()));
+            turn.notes.push(format!(
+                "Deleting {} stale records that group {id} left behind when it changed its type",
+                missing.len()
+            ));
             turn.records.extend(members.iter().flat_map(|it| it.tombstones()).chain(missing.clone()));
             turn.records.extend(members.iter().flat_map(|it| it.records()));
             self.journal = Journal { group: id.clone(), repair: Some(missing), ..Journal::default() };

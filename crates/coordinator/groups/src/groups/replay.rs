@@ -16,14 +16,15 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenTransactions {
     by_producer: HashMap<ProducerId, HashMap<OffsetKey, Pending>>,
-    /// Number of offsets that the log has so far. [`Pending::at`] is this number when the offset was written.
+    /// Number of offset commits seen in the log so far. It orders the commits: [`Pending::at`] is its value
+    /// when that offset was written.
     written: u64,
 }
 
 /// An offset in an open transaction.
 #[derive(Clone, Debug)]
 struct Pending {
-    /// The offset's place in the log. A later offset has a higher number.
+    /// The position of the commit in log order. A later commit has a higher number.
     at: u64,
     /// `None` if a later offset was committed before the transaction ended.
     value: Option<CommittedOffset>,
@@ -85,8 +86,8 @@ impl Groups {
         }
     }
 
-    /// Applies a record about members. Compaction and older brokers leave gaps in the log, so every order of
-    /// records must load (KAFKA-21117):
+    /// Applies a record about members. Compaction and older brokers can leave the log without some records,
+    /// so loading must succeed for any order of records (KAFKA-21117):
     ///
     /// - A value replaces members of another type. Offsets never decide the type (KAFKA-19862).
     /// - A tombstone of another type changes nothing.

@@ -1,4 +1,4 @@
-//! Passes commands to share groups.
+//! Dispatches commands to share groups.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -61,7 +61,7 @@ impl Groups {
         }
     }
 
-    /// Deletes a share group, after the state of its partitions.
+    /// Deletes the state of a share group's partitions, and then the group.
     pub(crate) fn delete_share_group(&mut self, ctx: &mut Ctx<'_>, from: Token, id: &Arc<str>) -> Decided {
         self.ask_share(ctx, id, Asked { from, request: Request::DeleteGroup })
     }
@@ -85,7 +85,7 @@ impl Groups {
         self.change(ctx, &group_id, create).0
     }
 
-    /// Passes a request that needs the share coordinators to its group.
+    /// Queues a request that needs the share coordinators in its group.
     fn ask_share(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>, asked: Asked) -> Decided {
         if let Err(error) = self.share_group(id) {
             return Decision::answer(asked.from, asked.request.refusal(error));
@@ -111,7 +111,8 @@ impl Groups {
 }
 
 impl Group {
-    /// Runs `rule` on a share group. Then starts the next job, and answers the joins that need not wait.
+    /// Runs `rule` on a share group. Then starts the next job, and completes the delayed joins that no longer
+    /// need to wait.
     fn on_share(&mut self, turn: &mut Turn<'_, '_>, rule: impl FnOnce(&mut ShareGroup, &mut Turn<'_, '_>)) {
         let Members::Share(group) = &mut self.members else { return };
         rule(group, turn);

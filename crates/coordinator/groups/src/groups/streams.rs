@@ -1,4 +1,4 @@
-//! Passes commands to Streams groups.
+//! Dispatches commands to Streams groups.
 
 use ottla_state_machine::{Ctx, Decision, Token};
 use ottla_types::ApiError;

@@ -1,4 +1,4 @@
-//! Random requests, and invariants that must always hold.
+//! A property test that sends random requests to a classic group and checks its invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ fn classic(group: &Group) -> &ClassicGroup {
     group
 }
 
-/// One random step: a request, passing time, a refused record or a restart. `member` is an index of the known
-/// member ids, and `instance` one of three instance ids.
+/// One random step: a request, the passage of time, a refused record or a restart. `member` is an index into
+/// the known member ids, and `instance` is one of three instance ids.
 #[derive(Clone, Debug)]
 enum Move {
     Join { member: Option<usize>, instance: Option<u8>, protocols: u8, old: bool, rebalance_ms: i32 },
@@ -53,9 +53,9 @@ fn moves() -> impl Strategy<Value = Move> {
 }
 
 const SESSION_MS: i32 = 6_000;
-/// Longest time until a join is answered: two rebalance timeouts, a session timeout and the initial delay.
-/// The rebalance timeout counts twice: the join phase is repeated once if only static members are left that
-/// have not joined again.
+/// Upper bound for the duration of a JoinGroup: two rebalance timeouts, a session timeout and the initial
+/// delay. The rebalance timeout counts twice, because the join phase is repeated once if the only members
+/// left are static members that have not rejoined.
 const LONGEST_WAIT_MS: i64 = 2 * 20_000 + SESSION_MS as i64 + 3_000;
 
 struct World {
@@ -247,8 +247,8 @@ impl World {
             if let Answer::Sync(SyncAnswer { error: ErrorCode::NONE, assignment, .. }) = answer {
                 let word = String::from_utf8(assignment.to_vec()).expect("our own words");
                 let generation = before.expect("a sync that succeeds has a group");
-                // The assignment is empty if the leader did not know the new id of a static member that came
-                // back.
+                // The assignment is empty if the leader did not know the new id of a static member that
+                // rejoined.
                 let assignments = self.assignments.entry(generation).or_insert_with(|| word.clone());
                 assert!(*assignments == word || word.is_empty(), "one generation, two assignments");
             }
@@ -326,7 +326,7 @@ proptest! {
             world.play(play);
             world.check();
         }
-        // Without further requests, all waiting requests are answered and the group becomes empty.
+        // Without further requests, all pending requests complete and the group becomes empty.
         world.pass(LONGEST_WAIT_MS + 400_000);
         prop_assert!(world.asked.is_empty(), "left without an answer: {:?}", world.asked);
         prop_assert!(world.groups.groups.values().all(|group| classic(group).members.is_empty()));

@@ -1,4 +1,4 @@
-//! The members that may commit and fetch offsets.
+//! Validates the member epochs of offset commits and offset fetches.
 
 use ottla_types::ErrorCode;
 
@@ -6,8 +6,9 @@ use super::{ModernGroup, Rules};
 use crate::{NO_GENERATION, OffsetCommit, OffsetFetch};
 
 impl<K: Rules> ModernGroup<K> {
-    /// Checks that the client may commit. An older epoch is valid for the partitions that the member has had
-    /// since then (KIP-1251). So a heartbeat that overtakes a commit does not make it fail.
+    /// Checks that the client may commit. An older epoch is valid for the partitions that the member has
+    /// owned since that epoch (KIP-1251), so that a commit does not fail just because a heartbeat overtook
+    /// it.
     pub(crate) fn validate_commit(
         &self,
         commit: &OffsetCommit,
@@ -49,7 +50,8 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Checks the epoch of a member that fetches offsets. Tools name no member.
+    /// Checks the epoch of a member that fetches offsets. Requests from tools have no member id and are
+    /// always allowed.
     pub(crate) fn validate_fetch(&self, fetch: &OffsetFetch) -> Result<(), ErrorCode> {
         if fetch.member_id.is_none() && fetch.member_epoch < 0 {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The memory of a modern group's members.
+//! Estimates the memory usage of a modern group's members.
 
 use std::sync::Arc;
 

@@ -20,9 +20,9 @@ pub(crate) enum Admission {
 }
 
 impl MemberHeartbeat {
-    /// Checks the names, which all types of group have.
+    /// Checks that the ids in the request are not blank. This applies to all group types.
     pub(crate) fn check_names(&self, needs_member_id: bool) -> Result<(), ApiError> {
-        // Java's `trim` removes all control characters.
+        // Kafka uses Java's `trim`, which also removes control characters.
         let is_blank = |text: &str| text.chars().all(|char| char <= ' ');
         let problem = if needs_member_id && is_blank(&self.member_id) {
             "MemberId can't be empty."
@@ -59,7 +59,7 @@ impl MemberHeartbeat {
         matches!(self.member_epoch, LEAVE_EPOCH | AWAY_EPOCH)
     }
 
-    /// Returns the answer to a heartbeat that leaves.
+    /// Returns the response to a heartbeat with which the member leaves the group.
     pub(crate) fn farewell<K: Rules>(&self) -> MemberAnswer<K> {
         let member_id = self.member_id.clone();
         let member_epoch = self.member_epoch;
@@ -86,7 +86,8 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Runs [`check_member`](Self::check_member) for a heartbeat, whose response has a message.
+    /// Runs [`check_member`](Self::check_member) for a heartbeat, and adds the error message for its
+    /// response.
     fn find(&self, member: &MemberHeartbeat) -> Result<(), ApiError> {
         let id = &member.member_id;
         let instance_id = member.instance_id.as_ref();
@@ -101,7 +102,7 @@ impl<K: Rules> ModernGroup<K> {
         Err(ApiError::new(code, message))
     }
 
-    /// Checks the sender of a heartbeat, or makes room for a member that joins.
+    /// Validates the member id and epoch of a heartbeat, or prepares the join of a member.
     pub(crate) fn admit(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -116,7 +117,7 @@ impl<K: Rules> ModernGroup<K> {
         self.find(member)?;
         let current = self.current(&member.member_id);
         let sent = member.member_epoch;
-        // The response with the new epoch may have been lost.
+        // Accept the previous epoch, because the response with the new epoch may have been lost.
         let has_missed_response = sent == current.previous_epoch
             && sent < current.epoch
             && owned.is_some_and(|owned| owned.iter().all(|item| current.assigned.contains_key(item)));
@@ -185,15 +186,16 @@ impl<K: Rules> ModernGroup<K> {
         self.put(turn, ModernRecord::Member(new.clone(), Some(profile)));
         self.put(turn, ModernRecord::Target(new.clone(), Some(target)));
         self.put(turn, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
-        // The load could not check the predecessor's target, because a member that is away has no epoch.
+        // The predecessor's target could not be checked when the group was loaded, because a static member
+        // that has left temporarily has no epoch.
         self.replace_lost_target(turn, new);
-        // A running computation has the old member id.
+        // A running assignment computation still uses the old member id.
         self.is_job_void = true;
         Ok(())
     }
 
-    /// Stores the data of a heartbeat. Returns the former profile if the profile has changed. For a new
-    /// member that is an empty profile.
+    /// Updates the member's profile from a heartbeat. If the profile has changed, returns the previous one,
+    /// which is empty for a new member.
     pub(crate) fn update(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -223,7 +225,7 @@ impl<K: Rules> ModernGroup<K> {
         Some(former.unwrap_or_default())
     }
 
-    /// Restarts the member's session, and returns the answer to its heartbeat.
+    /// Restarts the member's session, and returns the response to its heartbeat.
     pub(crate) fn confirm(
         &self,
         turn: &mut Turn<'_, '_>,
@@ -241,8 +243,8 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Handles a heartbeat that leaves. Returns true if the caller must remove the member. A static member
-    /// that will come back keeps its assignment until its session ends.
+    /// Handles a heartbeat with which the member leaves. Returns true if the caller must remove the member. A
+    /// static member that leaves temporarily keeps its assignment until its session expires.
     pub(crate) fn leave(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -256,14 +258,15 @@ impl<K: Rules> ModernGroup<K> {
         }
         let mut current = Current { epoch: AWAY_EPOCH, ..Current::clone(&self.current(id)) };
         current.revoking.clear();
-        // The successor starts with epoch 0, and must be able to commit.
+        // The successor starts with epoch 0 and must be able to commit these partitions, so reset their
+        // assignment epochs.
         current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
-        turn.notes.push(format!("Static member {id} has left group {} for a while", self.id));
+        turn.notes.push(format!("Static member {id} has temporarily left group {}", self.id));
         self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
         Ok(false)
     }
 
-    /// Removes members, and starts a new epoch.
+    /// Removes members, and bumps the group epoch.
     pub(crate) fn remove(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>], reason: &str) {
         for id in ids {
             turn.notes.push(format!("Removing member {id} from group {}, because {reason}", self.id));

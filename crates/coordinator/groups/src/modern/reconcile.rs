@@ -1,5 +1,8 @@
-//! Moves one member towards its target: it gives up partitions first, and gets those that others have given
-//! up.
+//! Reconciliation: moves a member's current assignment toward its target assignment (KIP-848).
+//!
+//! A partition must not have two owners. A member therefore first revokes the partitions that are not in its
+//! target, and keeps its epoch until it confirms that. It then advances to the target epoch, and receives
+//! each new partition once the previous owner has revoked it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,20 +15,21 @@ use ottla_types::CollectTree;
 use super::{Current, JOIN_EPOCH, MemberState, ModernGroup, ModernRecord, Profile, Rules, SMALL};
 use crate::turn::Turn;
 
-/// One member with its last report.
+/// The inputs of one reconciliation step for one member.
 struct Step<'a, K: Rules> {
     group: &'a ModernGroup<K>,
     image: &'a Image,
     id: &'a str,
     profile: &'a Profile<K>,
     current: &'a Current<K>,
-    /// The partitions that the member uses. `None` confirms nothing.
+    /// The partitions that the member reports as owned. `None` if it sent no report, which confirms no
+    /// revocation.
     owned: Option<&'a BTreeSet<K::Assignable>>,
 }
 
 impl<K: Rules> ModernGroup<K> {
-    /// Takes the member's next step. Returns true if its assignment has changed. `resubscribed` is true if
-    /// the member may have dropped topics.
+    /// Performs the member's next reconciliation step. Returns true if its assignment has changed.
+    /// `resubscribed` is true if the member may have unsubscribed from topics.
     pub(crate) fn reconcile(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -40,7 +44,8 @@ impl<K: Rules> ModernGroup<K> {
         let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
             && current.epoch > JOIN_EPOCH
             && current.revoking.is_empty();
-        // A member that gives up partitions stays as it is until it confirms, even if its target changes.
+        // A member that is revoking partitions does not advance until it confirms the revocation, even if its
+        // target changes.
         let next = if is_paused
             || self.is_reconciled(&current)
             || step.owns_any(&current.revoking, &current.assigned)
@@ -69,7 +74,7 @@ impl<K: Rules> ModernGroup<K> {
             || self.currents.get(id).is_some_and(|it| it.assigned.len() + it.revoking.len() > SMALL)
     }
 
-    /// True if the member waits for a partition that another member still has.
+    /// True if the member is waiting for a partition that another member still owns.
     pub(crate) fn is_blocked(&self, id: &str) -> bool {
         let current = self.current(id);
         let target = self.targets.get(id);
@@ -79,8 +84,8 @@ impl<K: Rules> ModernGroup<K> {
 }
 
 impl<K: Rules> Step<'_, K> {
-    /// True if the member may still use one of the `revoking` partitions. After a lost response, the member
-    /// may have a task in its former role.
+    /// True if the member may still be using one of the `revoking` partitions. If a response was lost, the
+    /// member may report a Streams task in its previous role, which counts too.
     fn owns_any(
         &self,
         revoking: &BTreeMap<K::Assignable, i32>,
@@ -106,7 +111,8 @@ impl<K: Rules> Step<'_, K> {
         K::wants(&self.group.own, self.image, self.profile, item)
     }
 
-    /// Takes away the partitions of topics that the member has dropped. This needs no new target assignment.
+    /// Revokes the partitions of topics that the member has unsubscribed from. This needs no new target
+    /// assignment.
     fn without_dropped_topics(&self) -> Option<Current<K>> {
         let mut next = Current { previous_epoch: self.current.epoch, ..self.current.clone() };
         let mut revoking = next.revoking.clone();
@@ -126,7 +132,8 @@ impl<K: Rules> Step<'_, K> {
         let target: Vec<&K::Assignable> = target.filter(|item| self.wants(item)).collect();
         let in_target = |item: &K::Assignable| target.binary_search_by(|it| (*it).cmp(item)).is_ok();
         let mut assigned = self.current.assigned.clone();
-        // A standby copy that will get another role stays until then, so that its state is not lost.
+        // Keep a standby task that is about to get another role until it does, so that its local state is not
+        // lost.
         let is_bridge = |item: &K::Assignable| {
             !K::is_exclusive(item) && K::other_copies(item).any(|copy| in_target(&copy))
         };
@@ -137,7 +144,8 @@ impl<K: Rules> Step<'_, K> {
             missing.partition(|item| K::must_wait(self.group, self.id, item));
         let previous_epoch = self.current.epoch;
         if self.owns_any(&revoking, &assigned) {
-            // An active task that becomes a standby copy keeps its state, too.
+            // An active task that becomes a standby is assigned in its new role right away, so that it keeps
+            // its local state too.
             let is_demoted =
                 |item: &&K::Assignable| K::other_copies(item).any(|copy| revoking.contains_key(&copy));
             assigned.extend(free.into_iter().filter(is_demoted).map(|item| (item.clone(), 0)));

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{Assigned, GroupEpoch, MemberView, ModernGroup, ModernRecord, Rules, TargetEpoch};
 use crate::{Work, turn::Turn};
 
-/// Largest [`Assignor::size`] that is assigned under the shard's lock, which takes about a millisecond. The
-/// heartbeat that starts a larger assignment does not wait for it.
+/// Largest [`Assignor::size`] that is computed under the shard's lock, which takes about a millisecond. A
+/// larger assignment is computed in the background, and the heartbeat that starts it does not wait for it.
 pub(crate) const SMALL: usize = 4096;
 
 /// Computes the partitions of each member.
@@ -15,20 +15,21 @@ type Assign<K> =
 
 /// An assignor with all inputs except the members.
 pub(crate) struct Assignor<K: Rules> {
-    /// Measures the work: the number of partitions, plus members times topics.
+    /// An estimate of the cost: the number of partitions, plus members times topics.
     pub(crate) size: usize,
     pub(crate) assign: Assign<K>,
 }
 
 impl<K: Rules> ModernGroup<K> {
-    /// Starts a new epoch, which needs a new target assignment.
+    /// Bumps the group epoch, which makes a new target assignment necessary.
     pub(crate) fn next_epoch(&mut self, turn: &mut Turn<'_, '_>, topics_hash: i64, metadata: K::Metadata) {
         let epoch = self.group_epoch().saturating_add(1);
         self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
     }
 
-    /// Starts a new epoch if the member has a partition that it subscribes to, but that is in no target. The
-    /// log has then lost a target, and the partition would have no owner once the member gives it up.
+    /// Bumps the group epoch if the member owns a subscribed partition that is in no member's target. That
+    /// means that a target record is missing from the log, and the partition would have no owner once the
+    /// member revokes it.
     pub(super) fn replace_lost_target(&mut self, turn: &mut Turn<'_, '_>, id: &str) {
         let Some(profile) = self.profiles.get(id) else { return };
         let current = self.current(id);
@@ -64,7 +65,8 @@ impl<K: Rules> ModernGroup<K> {
         };
         let own = turn.cluster.group_value(&self.id, K::KEYS.assignment_interval);
         let interval_ms = K::config(turn.config).assignment_interval_ms.or_own(own);
-        // A time in the future comes from a clock that was set back, or from another broker's clock.
+        // Use the absolute value, because the timestamp can be in the future if the clock was set back or if
+        // another broker wrote it.
         let age_ms = turn.wall_ms().saturating_sub(target.computed_at_ms).saturating_abs();
         target.computed_at_ms != 0 && age_ms < interval_ms.into()
     }
@@ -106,8 +108,8 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Logs a computed target assignment. Members may have come and gone meanwhile: their epoch is higher, so
-    /// another assignment follows.
+    /// Writes the records of a computed target assignment. If members have joined or left during the
+    /// computation, the group epoch is already higher, so another assignment follows.
     pub(crate) fn assigned(&mut self, turn: &mut Turn<'_, '_>, assigned: Assigned<K>) {
         if self.job.take_if(|job| *job == assigned.job).is_none() || self.is_job_void {
             return;

@@ -1,4 +1,8 @@
-//! Sessions and rebalance timeouts.
+//! Session and rebalance timeouts, and the removal of inconsistent members.
+//!
+//! If the log has lost records, a loaded group can contradict itself, for example by giving one partition to
+//! two members. The inconsistent members are then removed (*expelled*) right after loading, and the group
+//! refuses requests until that is done.
 
 use std::sync::Arc;
 
@@ -7,9 +11,10 @@ use ottla_types::{ApiError, ErrorCode};
 use super::{ModernGroup, ModernTimer, Rules};
 use crate::{Timer, turn::Turn};
 
-/// Shortest time in milliseconds until a removal is tried again, after the log has refused it.
+/// Minimum delay in milliseconds before the removal of a member is retried, after the log has refused it.
 const RETRY_MS: i32 = 1_000;
-/// Time in milliseconds in which a group hands out no partitions, after a record was too large.
+/// Time in milliseconds during which a group hands out no partitions, after a record was too large for the
+/// log.
 const PAUSE_MS: i64 = 10_000;
 
 impl<K: Rules> ModernGroup<K> {
@@ -17,7 +22,7 @@ impl<K: Rules> ModernGroup<K> {
         Timer::Modern(self.id.clone(), timer)
     }
 
-    /// Returns the session timeout in milliseconds of members that send the new heartbeats.
+    /// Returns the session timeout in milliseconds of the members that do not use the classic protocol.
     pub(crate) fn session_timeout_ms(&self, turn: &Turn<'_, '_>) -> i32 {
         K::config(turn.config)
             .session_timeout_ms
@@ -53,8 +58,8 @@ impl<K: Rules> ModernGroup<K> {
         self.resume(turn, &ids);
     }
 
-    /// Starts the missing timers of these members. Work in progress may belong to another state of the group,
-    /// so it starts again.
+    /// Starts the missing timers of these members. Background work may be based on another state of the
+    /// group, so its results are discarded and it starts again.
     pub(crate) fn resume(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>]) {
         self.is_job_void = true;
         self.topics_version = None;
@@ -75,8 +80,8 @@ impl<K: Rules> ModernGroup<K> {
         self.profiles.contains_key(id) || self.currents.contains_key(id) || self.targets.contains_key(id)
     }
 
-    /// Hands out no partitions for a while, because a record was too large. Each attempt would cost the shard
-    /// as much.
+    /// Stops handing out partitions for a while, because a record was too large for the log. Every retry
+    /// would be just as expensive for the shard.
     pub(crate) fn pause(&mut self, turn: &Turn<'_, '_>) {
         self.paused_until = Some(turn.after(PAUSE_MS));
     }
@@ -90,15 +95,17 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// Removes the inconsistent members of a loaded group at once. That starts a new epoch.
+    /// Schedules the immediate removal of the inconsistent members of a loaded group, which bumps the group
+    /// epoch.
     pub(crate) fn expel_inconsistent(&self, turn: &mut Turn<'_, '_>) {
         if self.currents.keys().any(|id| self.is_inconsistent(id)) {
             turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(0));
         }
     }
 
-    /// Refuses a request while the timer of an expulsion runs. A new assignment would hide the damage, and
-    /// the expelled member would use its partitions beside their next owner.
+    /// Refuses a request while the removal of inconsistent members is pending. A new assignment would hide
+    /// the inconsistency, and the member to be removed would keep using its partitions alongside their next
+    /// owner.
     pub(crate) fn check_no_expulsion(&self, turn: &Turn<'_, '_>) -> Result<(), ApiError> {
         match turn.timers.get(&self.timer(ModernTimer::Expulsion)) {
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()),
@@ -106,8 +113,9 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    /// True if a member contradicts the target assignment, or another member has one of its partitions with a
-    /// higher epoch, or its process has another copy of its standby task. Only a damaged log causes that.
+    /// True if the member contradicts the target assignment, if a member with a higher epoch owns one of its
+    /// partitions, or if its process has another copy of one of its standby tasks. Only a corrupt log causes
+    /// this.
     fn is_inconsistent(&self, id: &Arc<str>) -> bool {
         let Some(current) = self.currents.get(id) else { return false };
         let outranks = |other: &Arc<str>| (self.current(other).epoch, other) > (current.epoch, id);
@@ -118,7 +126,8 @@ impl<K: Rules> ModernGroup<K> {
         current.assigned.keys().any(is_contested) || self.contradicts_target(id)
     }
 
-    /// True if the log lacks a target assignment that this member or another one has followed.
+    /// True if the log lacks a target assignment that this member or another one has already been reconciled
+    /// with.
     fn contradicts_target(&self, id: &str) -> bool {
         let current = self.current(id);
         if current.epoch > self.target_epoch() {
@@ -133,7 +142,8 @@ impl<K: Rules> ModernGroup<K> {
             K::is_exclusive(item)
                 && self.other_holders(id, item).any(|other| self.is_reconciled(&self.current(other)))
         };
-        // Other members may still give up partitions. But each member that has any has had a target.
+        // A member that is not reconciled may own partitions outside its target, because it has yet to revoke
+        // them. But every member that owns partitions must have a target record.
         let needs_all = self.is_reconciled(&current) || !self.targets.contains_key(id);
         (needs_all && current.assigned.keys().any(is_extra)) || target.iter().any(is_taken)
     }
@@ -145,7 +155,8 @@ impl<K: Rules> ModernGroup<K> {
         timer: &ModernTimer,
     ) -> Option<(Vec<Arc<str>>, &'static str)> {
         match timer {
-            // The new epoch of this removal would hide the damage, too.
+            // Postpone this removal while an expulsion is pending, because its new epoch would also hide the
+            // inconsistency.
             ModernTimer::Session(_) | ModernTimer::Rebalance(_) if self.check_no_expulsion(turn).is_err() => {
                 turn.timers.set(self.timer(timer.clone()), turn.after(RETRY_MS.into()));
                 None
@@ -164,9 +175,9 @@ impl<K: Rules> ModernGroup<K> {
                 if ids.is_empty() {
                     return None;
                 }
-                // The log may refuse the removal.
+                // Schedule a retry, because the log may refuse the removal.
                 turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(RETRY_MS.into()));
-                Some((ids, "its records in the log contradict others"))
+                Some((ids, "its stored assignment is inconsistent with the rest of the group"))
             }
             ModernTimer::InitialDelay | ModernTimer::HeldJoins | ModernTimer::StateJob => None,
         }

@@ -25,13 +25,13 @@ use ottla_types::TopicId;
 use super::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
 use crate::types::modern::MemberState;
 
-/// Version of a group's value. Older brokers cannot read the versions after it (KIP-915).
+/// Version in which group values are written. Older brokers cannot read later versions (KIP-915).
 const GROUP_VERSION: i16 = 3;
-/// Version of an offset's value: the first one with a topic id.
+/// Version in which offset values are written: the first one with a topic id.
 const OFFSET_VERSION: i16 = 4;
 /// Version of an offset's value with an expiry time.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
-/// Tag of an empty field in the offsets that a mirror has copied. Kafka ignores it.
+/// An empty tagged field with this tag marks an offset that a mirror has replicated. Kafka ignores it.
 const COPIED_TAG: i32 = 10_000;
 
 /// The key and the value of a record. A tombstone has no value.
@@ -102,8 +102,8 @@ fn decode_modern(stored: &Stored, value: Option<&[u8]>) -> Option<Record> {
     consumer::decode(stored, value).or_else(|| streams::decode(stored)).or_else(|| share::decode(stored))
 }
 
-/// Returns a member's state from its number. `first` is the number of the first state. An unknown number
-/// counts as the last state, so the member's assignment is computed again.
+/// Decodes a member's state. `first` is the number of the first state in this record type. An unknown number
+/// is treated as `Unreleased`, so that the member is reconciled again.
 fn member_state(number: i8, first: i8) -> MemberState {
     match number.wrapping_sub(first) {
         0 => MemberState::Stable,

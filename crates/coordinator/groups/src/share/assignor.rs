@@ -1,8 +1,9 @@
 //! The assignor of share groups, which Kafka calls `simple`.
 //!
-//! If all members have the same topics, all partitions are one pool. Otherwise each topic is a pool. In a
-//! pool, every partition gets the same number of members: the fewest that give each member a partition. The
-//! numbers of partitions per member differ by at most one. Members keep their partitions where that fits.
+//! If all members subscribe to the same topics, all partitions form one pool; otherwise each topic is its own
+//! pool. Within a pool, every partition gets the same number of members, namely the smallest number that
+//! leaves no member without a partition, and the members' partition counts differ by at most one. Members
+//! keep their previous partitions where these rules allow it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -26,7 +27,7 @@ struct Reader<'a> {
     previous: &'a Partitions,
 }
 
-/// Returns the partitions of each member. Only partitions with state are assigned.
+/// Returns the partitions of each member. Only partitions whose state is initialized are assigned.
 pub(super) fn assign_members(
     members: &[MemberView<Share>],
     state: &StatePartitions,
@@ -107,8 +108,8 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
         }
     }
 
-    // Members take turns, so that each gets partitions of all topics. Shared partitions mean a quota of one,
-    // so no member gets a partition twice here.
+    // Assign round-robin, so that each member gets partitions of all topics. If partitions are shared, the
+    // quota is one, so no member can get the same partition twice here.
     let mut free = room.into_iter().enumerate().flat_map(|(index, seats)| iter::repeat_n(index, seats));
     let mut turns: VecDeque<usize> = (0..taken.len()).filter(|member| taken[*member].len() < quota).collect();
     while let Some(member) = turns.pop_front()

@@ -14,12 +14,13 @@ use crate::{
     turn::Turn,
 };
 
-/// Longest time in milliseconds that a join waits for its partitions. Then it is answered without them.
-/// librdkafka takes the last heartbeat interval, often a second, as the timeout.
+/// Maximum time in milliseconds that the response to a join is delayed for its partitions, after which it is
+/// sent without them. It must be short, because librdkafka uses the last heartbeat interval, often one
+/// second, as its request timeout.
 const HOLD_MS: i64 = 800;
 
 impl ShareHeartbeat {
-    /// Checks the request by itself.
+    /// Performs the checks that do not depend on the state of the group.
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         self.member.check_names(true)?;
         let problem = if self.member.joins() && self.topics.as_ref().is_none_or(|it| it.is_empty()) {
@@ -27,7 +28,7 @@ impl ShareHeartbeat {
         } else if self.member.member_epoch < LEAVE_EPOCH {
             "MemberEpoch is invalid."
         } else if self.topics.as_deref().is_some_and(is_too_large) {
-            "SubscribedTopicNames has more than 1 MiB."
+            "SubscribedTopicNames is larger than 1 MiB."
         } else {
             return Ok(());
         };
@@ -36,7 +37,7 @@ impl ShareHeartbeat {
 }
 
 impl ShareGroup {
-    /// Answers a heartbeat, or holds it. The caller answers after an error.
+    /// Responds to a heartbeat, or delays the response to a join. On an error, the caller must respond.
     pub(crate) fn heartbeat(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -63,15 +64,16 @@ impl ShareGroup {
         if member.joins() && self.join_must_wait(turn, id) {
             self.hold(turn, from, id);
         } else {
-            // A late request, whose answer nobody reads, may have got the assignment of the present epoch.
+            // The assignment of the current epoch may have been sent in response to a late request that the
+            // client had already abandoned, so send it again if the member's epoch is behind.
             let is_behind = member.member_epoch != self.current(id).epoch;
             self.answer_member(turn, from, id, beat.topics.is_some() || is_behind);
         }
         Ok(())
     }
 
-    /// Starts a new epoch if `needs_epoch` is true, or if the group's topics have changed in the cluster.
-    /// Creates the state of new partitions.
+    /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
+    /// changed. Also starts initializing the state of new partitions.
     fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
         let version = Some(turn.cluster.topics_version);
         let seen = mem::replace(&mut self.topics_version, version);
@@ -88,8 +90,9 @@ impl ShareGroup {
         self.start_own_job(turn);
     }
 
-    /// True if the newest target assignment lacks partitions that have state. Kafka logs such partitions, and
-    /// starts their epoch only with a later heartbeat.
+    /// True if the latest target assignment lacks partitions whose state is initialized. A log that Kafka
+    /// wrote can be in this state, because Kafka records such partitions first and bumps the epoch only with
+    /// a later heartbeat.
     fn has_unassigned_partitions(&self, image: &Image) -> bool {
         let members = self.members();
         let state = self.own.state_partitions();
@@ -100,11 +103,12 @@ impl ShareGroup {
             && topics.iter().flat_map(|topic| state.usable(topic)).any(|tp| !assigned.contains(&tp))
     }
 
-    /// Computes a target assignment if one is needed. A member without partitions need not wait for the
-    /// default interval.
+    /// Computes a target assignment if one is needed. A member without partitions does not wait for the
+    /// assignment interval, unless the interval was configured explicitly.
     fn assign_for(&mut self, turn: &mut Turn<'_, '_>, id: &str) {
         if self.own.is_altering() {
-            // The new offsets would take back records that the member has acquired.
+            // Assign nothing while offsets are being altered, because the new offsets would take back records
+            // that the member has acquired.
             return;
         }
         let is_urgent = self.current(id).assigned.is_empty()
@@ -117,7 +121,8 @@ impl ShareGroup {
         }
     }
 
-    /// Assigns if the member's partitions have state. True if the member would get more partitions soon.
+    /// True if the response to a join should be delayed, because the member is about to get more partitions.
+    /// Starts the assignment if the state of all its partitions is initialized.
     fn join_must_wait(&mut self, turn: &mut Turn<'_, '_>, id: &str) -> bool {
         let Some(profile) = self.profiles.get(id) else { return false };
         let state = self.own.state_partitions();
@@ -140,7 +145,7 @@ impl ShareGroup {
         }
     }
 
-    /// Answers the joins that have their partitions, or all if `is_late` is true.
+    /// Completes the delayed joins whose partitions are ready, or all of them if `is_late` is true.
     pub(crate) fn answer_joins(&mut self, turn: &mut Turn<'_, '_>, is_late: bool) {
         for (id, from) in mem::take(&mut self.own.joins) {
             if !self.profiles.contains_key(&id) {
@@ -156,10 +161,12 @@ impl ShareGroup {
         }
     }
 
-    /// Gives the member its target, and answers. `is_full` is true if the member needs its assignment.
+    /// Reconciles the member and sends the response. If `is_full` is true, the response contains the
+    /// assignment even if it is unchanged.
     fn answer_member(&mut self, turn: &mut Turn<'_, '_>, to: Token, id: &Arc<str>, is_full: bool) {
         self.assign_for(turn, id);
-        // A deleted topic leaves the member's assignment even while the next target must wait.
+        // A deleted topic is removed from the member's assignment even while the next target assignment is
+        // delayed.
         let may_lose_topics = is_full || self.target_epoch() < self.group_epoch();
         let changed = self.reconcile(turn, id, Some(&BTreeSet::new()), may_lose_topics);
         let answer = self.confirm(turn, id, changed || is_full);

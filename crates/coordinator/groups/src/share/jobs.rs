@@ -1,14 +1,18 @@
-//! Jobs for the share coordinators: they create, replace and delete the state of partitions.
+//! Jobs that make the share coordinators initialize, reset or delete the state of a group's share partitions.
+//! That state is in another internal topic, so the group records each job before it starts and again when it
+//! ends:
 //!
 //! ```text
 //!   record: initializing or deleting ──► requests to share coordinators ──► record: initialized, or nothing
 //! ```
 //!
-//! - A job starts when its record is durable. So a broker that has lost the group starts none.
-//! - Each job that initializes has a new group epoch as its state epoch. That fences the partitions' leaders,
-//!   and late requests of earlier jobs.
-//! - Members get a partition only after the second record. Until then, its state may be created again.
-//! - The group finishes a deletion by itself, after a failure and after a load.
+//! - A job starts only once its first record is durable, so a broker that is no longer the group's
+//!   coordinator cannot start one.
+//! - Each job that initializes state uses a new group epoch as its state epoch, which fences both the share
+//!   partition leaders and late requests of earlier jobs.
+//! - Members get a partition only after the second record, because until then its state may be initialized
+//!   again.
+//! - The group retries an unfinished deletion by itself, both after a failure and after being loaded.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,16 +35,16 @@ use crate::{
 
 /// Maximum number of requests that wait for a group's job. Further ones get `COORDINATOR_LOAD_IN_PROGRESS`.
 const MAX_QUEUE: usize = 16;
-/// Pause in milliseconds after a failed job. It doubles with each further failure.
+/// Backoff in milliseconds after a failed job. It doubles with each further failure.
 const FIRST_PAUSE_MS: i64 = 100;
-/// Pause in milliseconds before the next job, after the log has refused records.
+/// Delay in milliseconds before the next job, after the log has refused records.
 const REFUSED_PAUSE_MS: i64 = 1_000;
-/// Largest step of the group epoch towards a higher state epoch. Further jobs take further steps.
+/// Maximum increase of the group epoch per job, while it catches up with a higher stored state epoch.
 const MAX_EPOCH_STEP: i32 = 1 << 16;
-/// The start offset that leaves the choice to the first fetch.
+/// The start offset that means "not chosen yet". The first fetch then determines it.
 const UNKNOWN_START: Offset = -1;
 
-/// A request that needs the share coordinators, and an empty group.
+/// An admin request that involves the share coordinators. It is allowed only while the group is empty.
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
     AlterOffsets(BTreeMap<TopicId, StartOffsets>),
@@ -58,7 +62,7 @@ impl Request {
     }
 }
 
-/// A request with its client.
+/// An admin request, with the token that its response goes to.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) from: Token,
@@ -92,7 +96,7 @@ impl Job {
 }
 
 impl Sharing {
-    /// True while a job replaces offsets.
+    /// True while the running job is for an AlterShareGroupOffsets request.
     pub(super) fn is_altering(&self) -> bool {
         self.job.as_ref().is_some_and(Job::alters)
     }
@@ -113,7 +117,8 @@ impl ShareGroup {
         }
     }
 
-    /// Starts the next job. Returns the client of DeleteGroups if the caller must delete the group now.
+    /// Starts the next job. If a DeleteGroups request has no state left to delete, returns its token, and the
+    /// caller must delete the group.
     pub(crate) fn advance(&mut self, turn: &mut Turn<'_, '_>) -> Option<Token> {
         if !self.own.deleted.is_empty() {
             let mut state = StatePartitions::clone(&self.own.state_partitions());
@@ -165,7 +170,8 @@ impl ShareGroup {
         }
     }
 
-    /// Starts a job that finishes deletions, and creates the state that members need.
+    /// Starts a job that no client has requested: it finishes pending deletions, and initializes the
+    /// partitions that members subscribe to.
     pub(super) fn start_own_job(&mut self, turn: &mut Turn<'_, '_>) {
         if self.own.job.is_some() || turn.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
             return;
@@ -187,7 +193,7 @@ impl ShareGroup {
         }
     }
 
-    /// Logs `state`, also if it is unchanged, and asks for the job's requests.
+    /// Writes the record of `state`, even if it is unchanged, and hands the job's requests to the driver.
     fn start(&mut self, turn: &mut Turn<'_, '_>, job: Job, state: StatePartitions) {
         let has_new_epoch =
             turn.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
@@ -198,7 +204,8 @@ impl ShareGroup {
         let state_epoch = self.group_epoch();
         let starts =
             job.starts.iter().map(|(tp, &start)| (*tp, StateChange::Initialize { state_epoch, start }));
-        // The record does not have the partitions of a deleting topic, so every partition gets a request.
+        // The record does not list the partitions of a topic whose state is being deleted, so send a request
+        // for every partition of the topic.
         let topics = job.deletes.iter().filter_map(|id| turn.cluster.image.topic_by_id(*id));
         let deletes = topics.flat_map(|topic| partition_ids(topic)).map(|tp| (tp, StateChange::Delete));
         let changes: BTreeMap<_, _> = starts.chain(deletes).collect_tree();
@@ -219,7 +226,7 @@ impl ShareGroup {
         self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
     }
 
-    /// Logs the result of a job.
+    /// Writes the result of a job to the log.
     pub(crate) fn finish_job(&mut self, turn: &mut Turn<'_, '_>, result: StateChanged) {
         let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
@@ -227,7 +234,8 @@ impl ShareGroup {
         let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
-        // New partitions of a topic succeed together. Else later ones would count as added, and start at 0.
+        // The new partitions of a topic succeed or fail together. Otherwise the retried ones would look like
+        // partitions that were added to the topic later, and would start at offset 0.
         let has_failed = |tp: &TopicPartitionId| match job.alters() {
             true => errors.contains_key(tp),
             false => failed.contains(&tp.topic),
@@ -238,11 +246,12 @@ impl ShareGroup {
             self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
-            // A deleted group of this id has left state behind. Double our epoch until it exceeds the stored
-            // one.
+            // A deleted group with the same id has left state behind. Double the group epoch on each attempt
+            // until it exceeds the stored state epoch.
             self.raise_epoch(turn, self.group_epoch().clamp(1, MAX_EPOCH_STEP));
         } else if has_more && (self.is_assigning() || !self.waits_for_interval(turn)) {
-            // An assignment that still waits will have the new partitions, and needs no further epoch.
+            // Bump the epoch so that the new partitions are assigned. This is unnecessary if an assignment is
+            // still waiting for its interval, because that one will include them.
             self.raise_epoch(turn, 1);
         }
         match errors.values().next() {
@@ -261,7 +270,7 @@ impl ShareGroup {
         turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
     }
 
-    /// Answers the client of a job.
+    /// Responds to the request that started the job, if there is one.
     fn report(&mut self, turn: &mut Turn<'_, '_>, job: Job, errors: BTreeMap<TopicPartitionId, ApiError>) {
         let Some(asked) = job.asked else { return };
         match asked.request {
@@ -275,7 +284,8 @@ impl ShareGroup {
             }
             Request::DeleteGroup => match errors.into_values().next() {
                 Some(error) => asked.refuse(turn, error),
-                // The group is checked again, because a member may have joined.
+                // Queue the request again to recheck the group, because a member may have joined in the
+                // meantime.
                 None => self.own.queue.push_front(asked),
             },
         }
@@ -290,7 +300,7 @@ impl ShareGroup {
         }
     }
 
-    /// Withdraws the job of a decision whose `records` the log has refused. Fails the requests that wait.
+    /// Cancels the job of a decision whose `records` the log has refused, and fails the pending requests.
     pub(crate) fn withdraw(&mut self, turn: &mut Turn<'_, '_>, records: &[Record], error: ErrorCode) {
         if let Some(index) = turn.work.iter().position(|work| matches!(work, Work::State(_))) {
             turn.work.remove(index);
@@ -298,7 +308,8 @@ impl ShareGroup {
         }
         self.fail_waiting(turn, error);
         turn.timers.cancel(&self.timer(ModernTimer::HeldJoins));
-        // Clients get this code for a batch that is too large. The next attempt would most likely fail, too.
+        // `UNKNOWN_SERVER_ERROR` is the code for a batch that is too large. The next attempt would most
+        // likely fail too, so use the longest backoff.
         let is_too_large = error == ErrorCode::UNKNOWN_SERVER_ERROR
             && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Own(_))));
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
@@ -306,7 +317,8 @@ impl ShareGroup {
         turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
     }
 
-    /// Finishes deletions that an earlier coordinator has begun. Heartbeats finish its other jobs.
+    /// Resumes the deletions that a previous coordinator has begun. Its other unfinished jobs are restarted
+    /// by heartbeats.
     pub(crate) fn start_leading(&self, turn: &mut Turn<'_, '_>) {
         self.expel_inconsistent(turn);
         if !self.own.state_partitions().deleting.is_empty() {
@@ -314,8 +326,8 @@ impl ShareGroup {
         }
     }
 
-    /// Schedules the removal of deleted topics from the group's record. A topic that the image merely lacks
-    /// stays, because its partitions would get new state if it appeared.
+    /// Schedules the removal of deleted topics from the group's record. A topic that is merely absent from
+    /// the image is kept, because its partitions would be initialized again if it appeared later.
     pub(crate) fn forget_topics(&mut self, turn: &mut Turn<'_, '_>, deleted: &[DeletedTopic]) {
         let state = self.own.state_partitions();
         self.own.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));

@@ -1,4 +1,5 @@
-//! The record of the partitions that have state.
+//! Tracks which partitions of a share group have their state initializing, initialized or being deleted
+//! (Kafka's `ShareGroupStatePartitionMetadata` record).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,12 +24,12 @@ impl StatePartitions {
         self.initialized.get(&tp.topic).is_some_and(|topic| topic.partitions.contains(&tp.partition))
     }
 
-    /// Returns the partitions of a topic that members may get.
+    /// Returns the partitions of a topic that are initialized, and can therefore be assigned.
     pub(super) fn usable(&self, topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
         partition_ids(topic).filter(move |tp| self.is_initialized(tp))
     }
 
-    /// Returns the partitions of a topic whose state must be created.
+    /// Returns the partitions of a topic that have yet to be initialized.
     pub(super) fn missing(&self, topic: &Topic) -> impl Iterator<Item = TopicPartitionId> {
         partition_ids(topic).filter(move |tp| !self.is_initialized(tp))
     }
@@ -45,7 +46,7 @@ impl StatePartitions {
             || self.deleting.contains_key(topic)
     }
 
-    /// Notes that the partition may get state.
+    /// Marks the partition as initializing, unless it is already initialized.
     pub(super) fn begin_initializing(&mut self, name: &Arc<str>, tp: TopicPartitionId) {
         self.deleting.remove(&tp.topic);
         if !self.is_initialized(&tp) {
@@ -53,7 +54,7 @@ impl StatePartitions {
         }
     }
 
-    /// Notes that the partition has state, unless its topic was deleted meanwhile.
+    /// Marks the partition as initialized, unless its topic was deleted in the meantime.
     pub(super) fn end_initializing(&mut self, tp: TopicPartitionId) {
         let Some(topic) = self.initializing.get_mut(&tp.topic) else { return };
         if topic.partitions.remove(&tp.partition) {
@@ -64,7 +65,7 @@ impl StatePartitions {
         }
     }
 
-    /// Notes that the topic's state is being deleted.
+    /// Marks the topic's state as being deleted.
     pub(super) fn begin_deleting(&mut self, topic: TopicId) {
         let initializing = self.initializing.remove(&topic);
         let initialized = self.initialized.remove(&topic);

@@ -1,6 +1,9 @@
 //! The sticky assignor of Streams groups.
 //!
-//! It places the active copies of stateful tasks, then those of stateless tasks, then the standby copies.
+//! A task has one active copy and, if it is stateful, possibly standby copies. Moving a stateful task means
+//! restoring its state, so the assignor prefers members that held the task before, as far as an even load
+//! allows. It places the active copies of stateful tasks first, then those of stateless tasks, and finally
+//! the standby copies.
 
 mod active;
 mod loads;
@@ -16,38 +19,39 @@ use self::loads::Loads;
 use super::{AssignorSettings, ConfiguredTopology, Role, Streams, Task, TaskOffsets};
 use crate::modern::MemberView;
 
-/// One task, and the members that get its copies. Members are indexes.
+/// One task and the members that get its copies. Members are identified by their index.
 struct Placement<'a> {
     subtopology: &'a Arc<str>,
     partition: i32,
     is_stateful: bool,
-    /// The members that have had the task, best first.
+    /// The members that held the task before, best candidate first.
     hints: Vec<Hint>,
     /// The member with the active copy, and then those with standby copies.
     copies: Vec<usize>,
 }
 
-/// A member that has had a task. Its process probably still has the state.
+/// A member that held a task before, so that its process probably still has the task's state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Hint {
     source: Source,
-    /// The position that the member has reported.
+    /// The changelog offset that the member has reported for the task.
     offset: Reverse<Option<i64>>,
     member: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
-    /// The last target has the active copy.
+    /// The member had the active copy in the previous target assignment.
     LastActive,
-    /// The last target has another copy.
+    /// The member had a standby or warm-up copy in the previous target assignment.
     LastStandby,
-    /// The member still has a copy of an older target, or has reported an offset.
+    /// The member still holds a copy from an older target assignment, or has reported an offset for the task.
     State,
 }
 
-/// Returns the tasks of each member. `topology` is ready, and `members` are sorted by id. Their last targets
-/// may overlap, or have tasks that are gone. `offsets` has the reports of members, by member id.
+/// Returns the tasks of each member. `topology` must be ready, and `members` must be sorted by id. Their
+/// previous target assignments may overlap or contain tasks that no longer exist. `offsets` has the task
+/// offsets that the members have reported, by member id.
 pub(crate) fn assign(
     members: &[MemberView<Streams>],
     topology: &ConfiguredTopology,
@@ -99,7 +103,7 @@ fn list_tasks(topology: &ConfiguredTopology) -> Vec<Placement<'_>> {
     tasks
 }
 
-/// Notes at each task the members that have had it. `tasks` are sorted.
+/// Adds to each task a hint for every member that held it before. `tasks` must be sorted.
 fn add_hints(
     tasks: &mut [Placement<'_>],
     members: &[MemberView<Streams>],

@@ -1,4 +1,5 @@
-//! Descriptions of topologies (KIP-1331). They are kept in memory, so a new coordinator asks for them again.
+//! Topology descriptions (KIP-1331). They are only kept in memory, so a new coordinator requests them from
+//! the members again.
 
 use bytes::Bytes;
 use ottla_types::{ApiError, ErrorCode, Millis};
@@ -8,14 +9,14 @@ use crate::turn::Turn;
 
 /// Maximum size of a description in bytes. A larger one is refused.
 const MAX_BYTES: usize = 1 << 20;
-/// Time in milliseconds until another member is asked for a description that has not come.
+/// Time in milliseconds to wait for a requested description before requesting it again.
 const ASK_AGAIN_MS: i64 = 30_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) enum Description {
     #[default]
     Missing,
-    /// A member was asked, and has time until then.
+    /// The description was requested from a member, which has until this time to send it.
     Asked(Millis),
     Stored(Bytes),
     /// The description is too large.
@@ -23,7 +24,7 @@ pub(super) enum Description {
 }
 
 impl StreamsGroup {
-    /// True if the member of this heartbeat shall send the description.
+    /// True if the response to this heartbeat should request the description from the member.
     pub(super) fn ask_for_description(&mut self, turn: &Turn<'_, '_>) -> bool {
         let asks = match self.own.description {
             _ if !turn.config.streams.keeps_descriptions => false,
@@ -68,7 +69,7 @@ impl StreamsGroup {
 }
 
 impl UpdateDescription {
-    /// Checks the request by itself.
+    /// Validates the fields of the request that do not depend on the group's state.
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         let names = [("MemberId", &self.member_id), ("GroupId", &self.group_id)];
         let blank = names.iter().find(|(_, value)| value.trim().is_empty());

@@ -16,7 +16,7 @@ use crate::{
     turn::Turn,
 };
 
-/// Maximum internal topics that one heartbeat creates. Later heartbeats create the rest.
+/// Maximum number of internal topics that one heartbeat creates. Later heartbeats create the rest.
 const MAX_MISSING: usize = 1_000;
 
 pub(super) fn invalid(message: impl Into<String>) -> ApiError {
@@ -28,10 +28,10 @@ fn status(code: StatusCode, detail: impl Into<Arc<str>>) -> Status {
 }
 
 impl StreamsHeartbeat {
-    /// Checks the fields that Kafka checks before the lists of tasks.
+    /// Validates the fields that Kafka validates before the task lists.
     ///
     /// # Errors
-    /// `INVALID_REQUEST` with the first mistake.
+    /// `INVALID_REQUEST` for the first invalid field.
     pub fn check_member(member: &MemberHeartbeat) -> Result<(), ApiError> {
         member.check(true)?;
         let epoch = member.member_epoch;
@@ -41,7 +41,7 @@ impl StreamsHeartbeat {
         Ok(())
     }
 
-    /// Checks the request by itself.
+    /// Validates the fields of the request that do not depend on the group's state.
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         Self::check_member(&self.member)?;
         let joins = self.member.joins();
@@ -72,7 +72,7 @@ impl StreamsHeartbeat {
     }
 }
 
-/// Returns an answer with nothing else than the member's part.
+/// Returns a response in which only the fields common to all modern groups are filled in.
 fn answer_with(member: MemberAnswer<Streams>) -> StreamsAnswer {
     StreamsAnswer {
         member,
@@ -98,7 +98,7 @@ impl StreamsGroup {
         if !member.leaves() {
             let mut answer = self.heartbeat(turn, heartbeat)?;
             if is_new {
-                // As in Kafka, a new group begins with endpoints of epoch 0, and without reports.
+                // As in Kafka, a new group starts with endpoints epoch 0 and without reported task offsets.
                 self.own.endpoints_epoch = 0;
                 answer.endpoints_epoch = 0;
                 self.own.task_offsets.clear();
@@ -127,7 +127,7 @@ impl StreamsGroup {
         if before.as_ref().is_some_and(|before| before.details.process_id != profile.details.process_id) {
             self.change_process(turn, &beat.member)?;
         }
-        // A static member may come back from another host without a rebalance.
+        // A static member may rejoin from another host without causing a rebalance.
         let needs_epoch = before.as_ref().is_none_or(|before| match beat.member.instance_id {
             Some(_) => {
                 before.rack_id != profile.rack_id
@@ -146,7 +146,8 @@ impl StreamsGroup {
         {
             self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
         }
-        // A member with other tasks than its assignment may have lost a response.
+        // If the member's tasks differ from its assignment, it may have missed a response, so the assignment
+        // is sent again.
         let differs = beat.owned.as_ref().is_some_and(|owned| !self.current(id).assigned.keys().eq(owned));
         let member = self.confirm(turn, id, beat.member.joins() || changed || differs);
         let status = self.status(beat, &profile.details, delay);
@@ -155,8 +156,8 @@ impl StreamsGroup {
         let own_interval = turn.cluster.group_value(&self.id, "streams.task.offset.interval.ms");
         let own_lag = turn.cluster.group_value(&self.id, "streams.acceptable.recovery.lag");
         Ok(StreamsAnswer {
-            // A member with an older topology has not asked for these topics, so they must not use its
-            // permissions.
+            // A member with an older topology did not request these topics, so they must not be created with
+            // its permissions.
             missing_topics: topology
                 .missing_topics
                 .iter()
@@ -173,8 +174,9 @@ impl StreamsGroup {
         })
     }
 
-    /// Takes away the tasks of which a member's new process has other copies. A member that does not join may
-    /// still run them, so it is fenced instead.
+    /// Handles a member whose process id has changed, by taking away the tasks of which the new process
+    /// already holds another copy. Unless the member is joining, it may still be running those tasks, so it
+    /// is fenced instead.
     fn change_process(&mut self, turn: &mut Turn<'_, '_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
         let id = &member.member_id;
         let current = self.current(id);
@@ -183,7 +185,7 @@ impl StreamsGroup {
             return Ok(());
         }
         if !member.joins() {
-            let message = format!("The new process of member {id} has copies of its tasks. It must rejoin.");
+            let message = format!("Member {id} must rejoin, because its new process already has its tasks.");
             return Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message));
         }
         let mut next = Current { state: MemberState::Unreleased, ..Current::clone(&current) };
@@ -192,7 +194,8 @@ impl StreamsGroup {
         Ok(())
     }
 
-    /// Computes the target assignment, unless it must wait. Returns the name of the setting that delays it.
+    /// Computes the target assignment, unless a setting delays it. In that case, returns the setting's name
+    /// for the status message.
     fn assign_after_delay(&mut self, turn: &mut Turn<'_, '_>, was_empty: bool) -> Option<&'static str> {
         let timer = self.timer(ModernTimer::InitialDelay);
         if was_empty && turn.timers.get(&timer).is_none() {
@@ -211,7 +214,8 @@ impl StreamsGroup {
         None
     }
 
-    /// Returns all problems. The client waits as long as it gets one (KAFKA-19978).
+    /// Returns all statuses that apply to the member. The client waits for as long as it receives any
+    /// (KAFKA-19978).
     fn status(&self, beat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
         let mut all = Vec::new();
         let own = process.topology_epoch;

@@ -1,4 +1,5 @@
-//! The inputs of an assignment: the topology, the cluster's topics, settings, and the reports of members.
+//! The inputs of a Streams assignment: the topology, the cluster's topics, the group's settings, and the task
+//! offsets that members report.
 
 use std::sync::Arc;
 
@@ -13,15 +14,15 @@ use crate::{modern::ModernRecord, turn::Turn};
 /// Number of offsets that a member may report beyond the number of tasks. Further ones are ignored.
 const SPARE_OFFSETS: usize = 100;
 
-/// Returns at most `most` offsets, without those whose subtopology cannot exist. No limit of the log bounds
-/// them.
+/// Returns at most `most` of the reported offsets, skipping those whose subtopology id is too long to be
+/// valid. The offsets are never written to the log, so its size limits do not bound them.
 fn bounded(offsets: &OffsetsByTask, most: usize) -> Arc<OffsetsByTask> {
     let possible = offsets.iter().filter(|((id, _), _)| id.len() <= MAX_SUBTOPOLOGY_ID);
     Arc::new(possible.take(most).map(|(task, offset)| (task.clone(), *offset)).collect_tree())
 }
 
 impl StreamsGroup {
-    /// Stores the first topology, and checks later ones.
+    /// Stores the first topology that a member sends, and checks later ones against it.
     fn accept_topology(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -36,13 +37,14 @@ impl StreamsGroup {
                 self.put(turn, ModernRecord::Own(Some(sent.clone())));
                 Ok(sent.clone())
             }
-            // The topology's record was damaged. The member joins again, and sends the topology.
+            // The topology's record was lost to corruption. Fencing makes the member rejoin, which sends the
+            // topology again.
             (None, None) => Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, "The group has no topology.")),
         }
     }
 
-    /// Compares the topology with the cluster's topics. Starts a new epoch if `needs_epoch` is true, or if an
-    /// input of the assignment has changed.
+    /// Configures the topology against the cluster's topics. Bumps the group epoch if `needs_epoch` is true,
+    /// or if an input of the assignment has changed.
     pub(super) fn follow_topology(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -95,7 +97,8 @@ impl StreamsGroup {
     pub(super) fn note_reports(&mut self, beat: &StreamsHeartbeat) {
         self.note_shutdown(beat);
         if beat.member.joins() {
-            // Static members that were replaced, and joins that the log refused, leave reports behind.
+            // Remove the task offsets left behind by replaced static members and by joins that the log
+            // refused.
             let profiles = &self.profiles;
             self.own.task_offsets.retain(|id, _| profiles.contains_key(id));
         }

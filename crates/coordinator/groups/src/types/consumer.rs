@@ -1,4 +1,4 @@
-//! Records, requests and answers of consumer groups.
+//! Records, requests and responses of consumer groups.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -8,7 +8,7 @@ use ottla_types::TopicPartitionId;
 use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
 use crate::Protocol;
 
-/// The type of consumer groups.
+/// Marker type for consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Consumer;
 
@@ -36,12 +36,12 @@ pub struct Subscription {
     pub classic: Option<Arc<ClassicDetails>>,
 }
 
-/// The last JoinGroup of a classic member of a consumer group.
+/// Data from the latest JoinGroup request of a member that uses the classic protocol in a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClassicDetails {
     /// Longest time in milliseconds without a heartbeat.
     pub session_timeout_ms: i32,
-    /// In the member's order of preference.
+    /// The protocols that the member supports, in its order of preference.
     pub protocols: Vec<Protocol>,
 }
 
@@ -50,18 +50,19 @@ pub struct ClassicDetails {
 pub enum ConsumerFact {
     /// A regular expression and its topics.
     Regex(Arc<str>, Option<Arc<ResolvedRegex>>),
-    /// The encoded topics of a group of Kafka 4.0. The record is only kept to be deleted.
+    /// The encoded topic metadata that Kafka 4.0 stored for a group. It is only kept so that a tombstone can
+    /// be written for it.
     OldTopics(Option<Bytes>),
 }
 
-/// The topics of a regular expression.
+/// The topics that match a regular expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedRegex {
     /// The matching topics that a member may describe.
     pub topics: BTreeSet<Arc<str>>,
-    /// Offset of the metadata that had these topics.
+    /// Offset of the metadata image against which the expression was resolved.
     pub metadata_offset: i64,
-    /// Wall clock in milliseconds.
+    /// Wall clock time of the resolution, in milliseconds.
     pub resolved_at_ms: i64,
 }
 
@@ -72,9 +73,9 @@ pub enum ConsumerCommand {
     Heartbeat(ConsumerHeartbeat),
     /// ConsumerGroupDescribe (69).
     Describe(DescribeConsumerGroup),
-    /// A target assignment is ready. Not answered.
+    /// A target assignment has been computed. This event has no response.
     Assigned(Assigned<Consumer>),
-    /// Regular expressions are resolved. Not answered.
+    /// Regular expressions have been resolved. This event has no response.
     Resolved(Resolved),
 }
 
@@ -83,17 +84,18 @@ pub enum ConsumerCommand {
 pub struct ConsumerHeartbeat {
     /// The member.
     pub member: MemberHeartbeat,
-    /// Version 0: a member that joins without an id gets one.
+    /// True in version 0, where the coordinator generates an id for a member that joins without one.
     pub may_lack_member_id: bool,
     /// Names of topics to read.
     pub topics: Option<Arc<BTreeSet<Arc<str>>>>,
     /// A regular expression for further topics; empty for none.
     pub regex: Option<Arc<str>>,
-    /// The reason if `ottla_config::Pattern` refuses `regex`. The caller compiles it, outside the lock.
+    /// The error message if `regex` is not a valid `ottla_config::Pattern`. The caller compiles the
+    /// expression, so that this happens outside the shard's lock.
     pub regex_mistake: Option<Arc<str>>,
     /// The name of the assignor that the member prefers.
     pub assignor: Option<Arc<str>>,
-    /// The partitions that the member uses.
+    /// The partitions that the member currently owns.
     pub owned: Option<BTreeSet<TopicPartitionId>>,
     /// The topics that the client may describe. `None` if there are no ACLs.
     pub may_describe: Option<TopicFilter>,
@@ -109,10 +111,11 @@ impl fmt::Debug for TopicFilter {
     }
 }
 
-/// Answer to ConsumerGroupHeartbeat.
+/// Response to ConsumerGroupHeartbeat.
 pub type ConsumerAnswer = MemberAnswer<Consumer>;
 
-/// Describes the consumer group of this id. The error is `GROUP_ID_NOT_FOUND`, also for other types.
+/// Describes the consumer group with this id. Fails with `GROUP_ID_NOT_FOUND` if the group does not exist or
+/// has another type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeConsumerGroup(pub Arc<str>);
 
@@ -125,21 +128,22 @@ pub struct DescribedConsumerGroup {
     pub assignor: Assignor,
 }
 
-/// The topics of regular expressions: the result of [`Work`](crate::Work).
+/// Resolved regular expressions, which are the result of a [`Work`](crate::Work) item.
 #[derive(Clone, Debug)]
 pub struct Resolved {
     pub(crate) group_id: Arc<str>,
-    /// Identifies the computation. The group ignores a result that it does not wait for.
+    /// Identifies the computation, so that the group can ignore a result that it is not waiting for.
     pub(crate) job: u64,
     pub(crate) regexes: Vec<(Arc<str>, Arc<ResolvedRegex>)>,
 }
 
-/// An assignor of the coordinator.
+/// A server-side assignor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assignor {
     /// Spreads all partitions evenly, and moves as few as possible.
     Uniform,
-    /// Spreads each topic in ranges. Topics with equal partition counts and readers are assigned alike.
+    /// Splits each topic into ranges. Topics with the same partition count and subscribers are assigned
+    /// alike.
     Range,
 }
 

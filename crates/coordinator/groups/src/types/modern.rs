@@ -1,4 +1,4 @@
-//! Records, requests and answers that all modern groups have.
+//! Records, requests and responses that are common to all modern groups (consumer, Streams and share groups).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,10 +11,10 @@ use std::{
 pub const JOIN_EPOCH: i32 = 0;
 /// Member epoch of a heartbeat that leaves the group.
 pub const LEAVE_EPOCH: i32 = -1;
-/// Member epoch of a static member that leaves and will come back. Its assignment stays reserved.
+/// Member epoch of a static member that leaves temporarily. Its assignment stays reserved.
 pub const AWAY_EPOCH: i32 = -2;
 
-/// A type of modern group. The implementing types only name the data.
+/// A type of modern group. It is implemented by marker types, which only select the associated data types.
 pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     /// A partition, or a task of a streams group. Comments on generic code say "partition" for both.
     type Assignable: Clone + Debug + Ord + Hash + Send + Sync;
@@ -25,11 +25,11 @@ pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     /// Records that only this type has.
     type Own: Clone + Debug + Eq + Send + Sync;
 
-    /// True if the record has no value.
+    /// True if the record is a tombstone.
     fn is_tombstone(own: &Self::Own) -> bool;
 }
 
-/// The partitions that a member shall have in the end.
+/// A member's target assignment: the partitions that it should own once reconciliation is complete.
 pub type Target<K> = Arc<BTreeSet<<K as GroupKind>::Assignable>>;
 
 /// One record of a modern group, without the group id. `None` is a tombstone. Ids are member ids.
@@ -39,18 +39,18 @@ pub enum ModernRecord<K: GroupKind> {
     Epoch(Option<GroupEpoch<K>>),
     /// The epoch of the target assignment.
     TargetEpoch(Option<TargetEpoch>),
-    /// The data that a member has sent about itself.
+    /// A member's metadata.
     Member(Arc<str>, Option<Arc<Profile<K>>>),
-    /// The partitions that a member shall have in the end.
+    /// A member's target assignment.
     Target(Arc<str>, Option<Target<K>>),
-    /// The partitions that a member has now.
+    /// A member's current assignment.
     Current(Arc<str>, Option<Arc<Current<K>>>),
     /// A record that only this type of group has.
     Own(K::Own),
 }
 
 impl<K: GroupKind> ModernRecord<K> {
-    /// True if the record has no value.
+    /// True if the record is a tombstone.
     pub fn is_tombstone(&self) -> bool {
         match self {
             Self::Epoch(value) => value.is_none(),
@@ -70,7 +70,7 @@ pub struct GroupEpoch<K: GroupKind> {
     pub epoch: i32,
     /// Kafka's hash of the group's topics, with their partitions and racks (KIP-1101).
     pub topics_hash: i64,
-    /// Further inputs of the assignment.
+    /// Other inputs of the assignment, which are specific to the group type.
     pub metadata: K::Metadata,
 }
 
@@ -79,11 +79,12 @@ pub struct GroupEpoch<K: GroupKind> {
 pub struct TargetEpoch {
     /// The epoch. A group without this record has epoch 1.
     pub epoch: i32,
-    /// Wall clock of the computation in milliseconds. 0 lets the next one follow at once.
+    /// Wall clock time of the computation in milliseconds. With 0, the next computation may start
+    /// immediately.
     pub computed_at_ms: i64,
 }
 
-/// The data that a member has sent about itself.
+/// The metadata that a member has sent about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile<K: GroupKind> {
     /// `group.instance.id` of a static member.
@@ -94,25 +95,25 @@ pub struct Profile<K: GroupKind> {
     pub client_id: Arc<str>,
     /// The client's address in Kafka's format.
     pub client_host: Arc<str>,
-    /// Longest time in milliseconds to give up partitions. After that, the member is removed.
+    /// Maximum time in milliseconds that the member may take to revoke partitions before it is removed.
     pub rebalance_timeout_ms: i32,
-    /// The rest.
+    /// The fields that are specific to the group type.
     pub details: K::Details,
 }
 
-/// The partitions that a member has now, each with the epoch of its assignment (KIP-1251). Partitions that
-/// are not exclusive have 0.
+/// A member's current assignment. Each partition maps to the epoch in which it was assigned (KIP-1251), or to
+/// 0 if several members may hold it at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Current<K: GroupKind> {
     /// The member's epoch, or [`AWAY_EPOCH`].
     pub epoch: i32,
-    /// The epoch before the last change. A member that has lost the response still sends it.
+    /// The epoch before the last change, which a member still sends if it missed the response.
     pub previous_epoch: i32,
     /// The member's progress towards its target.
     pub state: MemberState,
     /// Partitions that the member may use.
     pub assigned: BTreeMap<K::Assignable, i32>,
-    /// Partitions that the member must give up. No other member gets them before.
+    /// Partitions that the member must revoke. No other member gets them until it has done so.
     pub revoking: BTreeMap<K::Assignable, i32>,
 }
 
@@ -127,11 +128,11 @@ impl<K: GroupKind> Default for Current<K> {
 /// A member's progress towards its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// The member has its target of its epoch.
+    /// The member owns the whole target assignment of its epoch.
     Stable,
-    /// The member must give up partitions.
+    /// The member has yet to revoke some partitions.
     Unrevoked,
-    /// The member waits for partitions that others must give up.
+    /// The member waits for partitions that other members have yet to revoke.
     Unreleased,
 }
 
@@ -140,13 +141,13 @@ pub enum MemberState {
 pub enum GroupState {
     /// No members.
     Empty,
-    /// Topics of a Streams group are missing or wrong.
+    /// Topics of a Streams group are missing or incorrectly partitioned.
     NotReady,
     /// The target assignment is older than the group's epoch.
     Assigning,
-    /// Members are on their way to their targets.
+    /// Some members have not reached their target assignment yet.
     Reconciling,
-    /// Every member has its target.
+    /// Every member has reached its target assignment.
     Stable,
 }
 
@@ -163,7 +164,7 @@ impl GroupState {
     }
 }
 
-/// The fields that the heartbeats of all modern groups have. The coordinator checks them.
+/// The heartbeat request fields that are common to all modern groups. The coordinator validates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHeartbeat {
     /// The group.
@@ -176,7 +177,7 @@ pub struct MemberHeartbeat {
     pub instance_id: Option<Arc<str>>,
     /// `client.rack`; `None` if unchanged.
     pub rack_id: Option<Arc<str>>,
-    /// In milliseconds; `None` if unchanged, which is -1 on the wire.
+    /// The rebalance timeout in milliseconds; `None` if unchanged, which is -1 on the wire.
     pub rebalance_timeout_ms: Option<i32>,
     /// From the request header; empty if absent.
     pub client_id: Arc<str>,
@@ -184,7 +185,7 @@ pub struct MemberHeartbeat {
     pub client_host: Arc<str>,
 }
 
-/// The fields that the answers to all heartbeats have.
+/// The heartbeat response fields that are common to all modern groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAnswer<K: GroupKind> {
     /// The member id.
@@ -193,7 +194,7 @@ pub struct MemberAnswer<K: GroupKind> {
     pub member_epoch: i32,
     /// Time in milliseconds until the next heartbeat; 0 after a leave.
     pub heartbeat_interval_ms: i32,
-    /// The member's assignment is the keys of [`Current::assigned`]. `None` if it is unchanged.
+    /// The member's assignment, which consists of the keys of [`Current::assigned`]; `None` if unchanged.
     pub assignment: Option<Arc<Current<K>>>,
 }
 
@@ -210,24 +211,24 @@ pub struct Described<K: GroupKind> {
     pub members: Vec<MemberView<K>>,
 }
 
-/// A member at one moment.
+/// A snapshot of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberView<K: GroupKind> {
     /// The member id.
     pub id: Arc<str>,
-    /// The data that the member has sent.
+    /// The member's metadata.
     pub profile: Arc<Profile<K>>,
-    /// The partitions that the member has now.
+    /// The member's current assignment.
     pub current: Arc<Current<K>>,
-    /// The partitions that the member shall have in the end.
+    /// The member's target assignment.
     pub target: Target<K>,
 }
 
-/// A computed target assignment: the result of [`Work`](crate::Work).
+/// A computed target assignment, which is the result of a [`Work`](crate::Work) item.
 #[derive(Clone, Debug)]
 pub struct Assigned<K: GroupKind> {
     pub(crate) group_id: Arc<str>,
-    /// Identifies the computation. The group ignores a result that it does not wait for.
+    /// Identifies the computation, so that the group can ignore a result that it is not waiting for.
     pub(crate) job: u64,
     /// The group's epoch at the start of the computation.
     pub(crate) epoch: i32,
@@ -238,16 +239,19 @@ pub struct Assigned<K: GroupKind> {
 /// Timers of a modern group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ModernTimer {
-    /// The session of this member.
+    /// The session timeout of this member.
     Session(Arc<str>),
-    /// The time that this member has to give up partitions. A classic member has it to join or sync.
+    /// The rebalance timeout of this member, within which it must revoke partitions or, if it uses the
+    /// classic protocol, join or sync.
     Rebalance(Arc<str>),
-    /// The removal of the members that contradict a damaged log. The group assigns nothing while it runs.
+    /// Removes the members whose records contradict other records, which only happens if the log is corrupt.
+    /// The group assigns nothing while this timer is set.
     Expulsion,
-    /// The wait of a new Streams group for more members.
+    /// The initial rebalance delay, during which a new Streams group waits for more members.
     InitialDelay,
-    /// The wait of the members that join a share group for their partitions.
+    /// Limits how long the responses to members that join a share group are delayed while their partitions
+    /// are initialized.
     HeldJoins,
-    /// The pause of a share group before its next requests to share coordinators.
+    /// The backoff before a share group sends its next requests to the share coordinators.
     StateJob,
 }

@@ -1,7 +1,8 @@
-//! Records, requests and answers of share groups.
+//! Records, requests and responses of share groups.
 //!
-//! The caller checks ACLs and the length of the group id. All questions go to the shard of the group id.
-//! [`DeleteGroup`](crate::DeleteGroup) also deletes a share group, with the state of its partitions.
+//! The caller checks ACLs and the length of the group id, and submits each request to the shard that owns the
+//! group id. A share group is deleted by the common [`DeleteGroup`](crate::DeleteGroup) request, which also
+//! deletes the state of its partitions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,7 @@ use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbea
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
 
-/// The type of share groups.
+/// Marker type for share groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share;
 
@@ -33,10 +34,11 @@ impl GroupKind for Share {
 /// The topics that a member reads.
 pub type TopicNames = Arc<BTreeSet<Arc<str>>>;
 
-/// The record of a group's partitions that have state at the share coordinators.
+/// The record that tracks which of a group's partitions have state at the share coordinators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatePartitions {
-    /// Partitions that may have state. No member has got them.
+    /// Partitions whose initialization is not confirmed, so that they may or may not have state. They have
+    /// not been assigned to any member.
     pub initializing: BTreeMap<TopicId, StateTopic>,
     /// Partitions that have state. Only these are assigned.
     pub initialized: BTreeMap<TopicId, StateTopic>,
@@ -60,7 +62,7 @@ pub enum ShareCommand {
     Heartbeat(ShareHeartbeat),
     /// ShareGroupDescribe (77).
     Describe(DescribeShareGroup),
-    /// The question of a partition's leader for a member.
+    /// A partition leader's query whether the group has a given member.
     HasMember(HasShareMember),
     /// DescribeShareGroupOffsets (90) without topics.
     Partitions(InitializedPartitions),
@@ -68,15 +70,16 @@ pub enum ShareCommand {
     AlterOffsets(AlterShareOffsets),
     /// DeleteShareGroupOffsets (92).
     DeleteOffsets(DeleteShareOffsets),
-    /// A target assignment is ready. Not answered.
+    /// A target assignment has been computed. This event has no response.
     Assigned(Assigned<Share>),
-    /// The share coordinators have answered. Not answered.
+    /// The share coordinators have responded. This event has no response.
     StateChanged(StateChanged),
 }
 
 /// `ShareGroupHeartbeat` (76). The coordinator checks all fields.
 ///
-/// The answer to a join waits for the state of the member's partitions, but less than a second.
+/// The response to a join is delayed until the member's partitions are initialized, but for less than a
+/// second.
 #[derive(Clone, Debug, Default)]
 pub struct ShareHeartbeat {
     /// The member. `instance_id` and `rebalance_timeout_ms` must be `None`.
@@ -85,10 +88,11 @@ pub struct ShareHeartbeat {
     pub topics: Option<TopicNames>,
 }
 
-/// Answer to ShareGroupHeartbeat.
+/// Response to ShareGroupHeartbeat.
 pub type ShareAnswer = MemberAnswer<Share>;
 
-/// Describes the share group of this id. The error is `GROUP_ID_NOT_FOUND`, also for other types.
+/// Describes the share group with this id. Fails with `GROUP_ID_NOT_FOUND` if the group does not exist or has
+/// another type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeShareGroup(pub Arc<str>);
 
@@ -97,14 +101,14 @@ pub struct DescribeShareGroup(pub Arc<str>);
 pub type DescribedShareGroup = Described<Share>;
 
 impl DescribedShareGroup {
-    /// True if a member has the partition. Its state was created before that.
+    /// True if the partition is assigned to a member, which implies that its state has been initialized.
     #[must_use]
     pub fn has_assigned(&self, partition: TopicPartitionId) -> bool {
         self.members.iter().any(|member| member.current.assigned.contains_key(&partition))
     }
 }
 
-/// Asks whether a share group has a member. The answer is false if there is no such share group.
+/// Queries whether a share group has a member. The result is false if there is no such share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HasShareMember {
     /// The group.
@@ -113,23 +117,24 @@ pub struct HasShareMember {
     pub member_id: Arc<str>,
 }
 
-/// Asks for the partitions that have state for the group of this id. Their offsets are at the share
+/// Lists the partitions that have state for the group with this id. Their offsets are stored by the share
 /// coordinators.
 ///
-/// The answer has only topics that exist. As in Kafka, it is empty if there is no such share group.
+/// The result only includes topics that exist. As in Kafka, it is empty if there is no such share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitializedPartitions(pub Arc<str>);
 
 /// `AlterShareGroupOffsets` (91). Creates the group if it does not exist.
 ///
-/// The answer comes when the share coordinators have the offsets. It has the partitions that failed. Errors
-/// of the whole request are `NON_EMPTY_GROUP`, and `GROUP_ID_NOT_FOUND` for another type.
+/// The response is sent once the share coordinators have stored the offsets, and lists the partitions that
+/// failed. The whole request fails with `NON_EMPTY_GROUP`, or with `GROUP_ID_NOT_FOUND` if the group has
+/// another type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterShareOffsets {
     /// The group; not empty.
     pub group_id: Arc<str>,
-    /// The offsets. The caller has answered for topics and partitions that do not exist. Ask also without
-    /// topics, because the group is checked.
+    /// The offsets. The caller has already rejected topics and partitions that do not exist, and must submit
+    /// the request even if none are left, because the group still has to be checked.
     pub topics: BTreeMap<TopicId, StartOffsets>,
 }
 
@@ -142,33 +147,33 @@ pub struct StartOffsets {
     pub partitions: BTreeMap<i32, Offset>,
 }
 
-/// Answer to [`AlterShareOffsets`]: the partitions that failed.
+/// Response to [`AlterShareOffsets`]: the partitions that failed.
 pub type AlterOffsetsAnswer = Result<BTreeMap<TopicPartitionId, ApiError>, ApiError>;
 
 /// `DeleteShareGroupOffsets` (92).
 ///
-/// The answer comes when the state is deleted. It has the topics that failed, with
-/// `UNKNOWN_TOPIC_OR_PARTITION` for a topic without state. Errors of the whole request are `NON_EMPTY_GROUP`
-/// and `GROUP_ID_NOT_FOUND`.
+/// The response is sent once the state is deleted, and lists the topics that failed, with
+/// `UNKNOWN_TOPIC_OR_PARTITION` for a topic without state. The whole request can fail with `NON_EMPTY_GROUP`
+/// or `GROUP_ID_NOT_FOUND`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteShareOffsets {
     /// The group; not empty.
     pub group_id: Arc<str>,
-    /// The topics. The caller has answered for topics that do not exist. Ask also without topics, because
-    /// the group is checked.
+    /// The topics. The caller has already rejected topics that do not exist, and must submit the request even
+    /// if none are left, because the group still has to be checked.
     pub topics: BTreeSet<TopicId>,
 }
 
-/// Answer to [`DeleteShareOffsets`]: the topics that failed.
+/// Response to [`DeleteShareOffsets`]: the topics that failed.
 pub type DeleteOffsetsAnswer = Result<BTreeMap<TopicId, ApiError>, ApiError>;
 
-/// Requests to the share coordinators, in any order. The driver submits [`done`](Self::done) when each one
-/// has succeeded or failed. A group waits for that command.
+/// Requests that the driver sends to the share coordinators, in any order. Once all of them have succeeded or
+/// failed, the driver must submit [`done`](Self::done), because the group waits for that command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateWork {
     /// The group.
     pub group_id: Arc<str>,
-    /// Identifies the work. The group ignores a result that it does not wait for.
+    /// Identifies the work, so that the group can ignore a result that it is not waiting for.
     pub(crate) job: u64,
     /// The request for each partition; not empty.
     pub changes: BTreeMap<TopicPartitionId, StateChange>,
@@ -179,7 +184,7 @@ pub struct StateWork {
 pub enum StateChange {
     /// InitializeShareGroupState (83).
     Initialize {
-        /// Higher than in all earlier requests of the group.
+        /// The state epoch, which is higher than in all earlier requests of the group.
         state_epoch: i32,
         /// The start offset. With -1, the first fetch chooses it.
         start: Offset,

@@ -1,4 +1,4 @@
-//! Records, requests and answers of Streams groups.
+//! Records, requests and responses of Streams groups.
 
 mod endpoints;
 mod topology;
@@ -17,10 +17,11 @@ pub use topology::{
     ConfiguredSubtopology, ConfiguredTopology, CopartitionGroup, Subtopology, TopicInfo, Topology,
 };
 
-/// Longest id of a subtopology in bytes, because each comparison of tasks reads it. A longer id is refused.
+/// Maximum length of a subtopology id in bytes. Longer ids are refused, because every comparison of two tasks
+/// reads the id.
 pub const MAX_SUBTOPOLOGY_ID: usize = 255;
 
-/// The type of Streams groups.
+/// Marker type for Streams groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Streams;
 
@@ -54,7 +55,8 @@ pub enum Role {
     Active,
     /// Keeps a copy of the state.
     Standby,
-    /// Builds a copy of the state before a move. As in Kafka 4.4, the assignor makes none.
+    /// Restores the state before the active task moves here. As in Kafka 4.4, the assignor never creates
+    /// warm-up tasks.
     Warmup,
 }
 
@@ -80,12 +82,12 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// Inputs of an assignment that the group's record has.
+/// The inputs of the assignment that are stored in the group's metadata record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamsMetadata {
-    /// The epoch of the topology, if all its topics exist and fit.
+    /// The epoch of the topology, if all its topics exist and have suitable partition counts.
     pub validated_topology_epoch: Option<i32>,
-    /// `None` in records of older brokers.
+    /// The assignor's settings; `None` in records written by older brokers.
     pub settings: Option<AssignorSettings>,
 }
 
@@ -99,7 +101,7 @@ pub struct AssignorSettings {
 }
 
 impl AssignorSettings {
-    /// Returns the tags of a list with commas.
+    /// Parses a comma-separated list of tags.
     pub(crate) fn tags(list: &str) -> Vec<Arc<str>> {
         list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Arc::from).collect()
     }
@@ -108,12 +110,12 @@ impl AssignorSettings {
 /// Offsets of the changelogs of tasks, by subtopology and partition.
 pub type OffsetsByTask = BTreeMap<(Arc<str>, i32), i64>;
 
-/// The progress of a member's state stores. It is not logged.
+/// The progress of a member's state stores. It is not written to the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskOffsets {
     /// Positions in the changelogs.
     pub offsets: Arc<OffsetsByTask>,
-    /// Ends of the changelogs.
+    /// End offsets of the changelogs.
     pub end_offsets: Arc<OffsetsByTask>,
 }
 
@@ -126,7 +128,7 @@ pub enum StreamsCommand {
     Describe(DescribeStreamsGroup),
     /// StreamsGroupTopologyDescriptionUpdate (93).
     UpdateDescription(UpdateDescription),
-    /// A target assignment is ready. Not answered.
+    /// A target assignment has been computed. This event has no response.
     Assigned(Assigned<Streams>),
 }
 
@@ -135,11 +137,12 @@ pub enum StreamsCommand {
 pub struct StreamsHeartbeat {
     /// The member.
     pub member: MemberHeartbeat,
-    /// The epoch of the last endpoints that the member got.
+    /// The epoch of the endpoint information that the member received last.
     pub endpoints_epoch: i32,
     /// The topology; only in a join.
     pub topology: Option<Arc<Topology>>,
-    /// The tasks that the member has. The caller refuses a request with only some of the three lists.
+    /// The tasks that the member owns. The caller refuses a request that has only some of the three lists
+    /// (active, standby and warm-up tasks).
     pub owned: Option<BTreeSet<Task>>,
     /// See [`Process::process_id`].
     pub process_id: Option<Arc<str>>,
@@ -151,34 +154,35 @@ pub struct StreamsHeartbeat {
     pub task_offsets: Option<Arc<OffsetsByTask>>,
     /// See [`TaskOffsets::end_offsets`].
     pub task_end_offsets: Option<Arc<OffsetsByTask>>,
-    /// True if all members shall stop.
+    /// True if the member requests a shutdown of the whole application.
     pub shutdown_application: bool,
-    /// Version 1: the client knows topology descriptions and [`StatusCode::MissingClientTags`].
+    /// True in version 1, where the client supports topology descriptions and
+    /// [`StatusCode::MissingClientTags`].
     pub knows_descriptions: bool,
 }
 
-/// Answer to StreamsGroupHeartbeat.
+/// Response to StreamsGroupHeartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsAnswer {
     /// Epoch and tasks.
     pub member: MemberAnswer<Streams>,
-    /// Problems of the group or the member. Each is repeated until it is solved.
+    /// Problems of the group or the member. Each is repeated in every response until it is resolved.
     pub status: Vec<Status>,
     /// Internal topics that the caller creates, with the client's permissions.
     pub missing_topics: Vec<TopicInfo>,
-    /// The present epoch of the endpoints.
+    /// The current epoch of the endpoint information.
     pub endpoints_epoch: i32,
-    /// The endpoints, if the member has another epoch.
+    /// The endpoints, if the member sent a different epoch.
     pub endpoints: Option<Endpoints>,
     /// Time in milliseconds between two reports of task offsets; 0 after a leave.
     pub task_offset_interval_ms: i32,
     /// Lag in records up to which a copy counts as caught up; -1 after a leave.
     pub acceptable_recovery_lag: i64,
-    /// True if the member shall send the description of the topology (KIP-1331).
+    /// True if the member should send the topology description (KIP-1331).
     pub wants_description: bool,
 }
 
-/// A problem that keeps a member from its tasks.
+/// A condition that prevents a member from running its tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The kind of problem.
@@ -194,7 +198,7 @@ pub enum StatusCode {
     StaleTopology = 0,
     /// Source topics do not exist.
     MissingSourceTopics = 1,
-    /// Topics have partition counts that do not fit.
+    /// Topics have incompatible partition counts.
     IncorrectlyPartitionedTopics = 2,
     /// Internal topics do not exist yet.
     MissingInternalTopics = 3,
@@ -206,7 +210,8 @@ pub enum StatusCode {
     MissingClientTags = 6,
 }
 
-/// Describes the Streams group of this id. The error is `GROUP_ID_NOT_FOUND`, also for other types.
+/// Describes the Streams group with this id. Fails with `GROUP_ID_NOT_FOUND` if the group does not exist or
+/// has another type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeStreamsGroup(pub Arc<str>);
 
@@ -234,6 +239,6 @@ pub struct UpdateDescription {
     pub member_id: Arc<str>,
     /// The epoch of the described topology.
     pub topology_epoch: i32,
-    /// The description in an encoding of the caller. The coordinator keeps up to 1 MiB in memory.
+    /// The description, in an encoding that the caller chooses. The coordinator keeps up to 1 MiB in memory.
     pub description: Bytes,
 }

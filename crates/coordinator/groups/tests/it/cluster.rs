@@ -1,4 +1,4 @@
-//! The metadata of a cluster, as tests change it.
+//! Cluster metadata that tests can change.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Stable offsets from a shard that may be deposed. A deposed shard can append, but never commits.
+//! OffsetFetch with `require_stable` on a shard whose leader may have been deposed. A deposed leader can
+//! still append, but its records are never committed.
 
 use std::sync::Arc;
 
@@ -65,7 +66,7 @@ impl Led {
         self.confirm();
     }
 
-    /// Returns the answers to OffsetFetch that are due at this time.
+    /// Returns the OffsetFetch responses that are due at this time.
     fn fetched(&mut self, now_ms: i64) -> Vec<Result<i64, ErrorCode>> {
         let answers = std::iter::from_fn(|| self.shard.poll_answer(Millis(now_ms)));
         let offset = |(_, answer)| match answer {

@@ -1,4 +1,4 @@
-//! Golden scripts for the rules of groups: commands go in, records and answers come out.
+//! Golden scripts for the rules of groups: commands go in, records and responses come out.
 //!
 //! The scripts are in `tests/golden/`. `UPDATE_GOLDENFILES=1` writes the actual output into them. Commands:
 //!
@@ -30,16 +30,16 @@
 //! - `streams TOKEN GROUP [epoch=] [source=TOPIC] [store=TOPIC] [process=] [owned=] [host=] [shutdown=true]`
 //! - `describe-consumers TOKEN GROUP`, `describe-streams TOKEN GROUP`, `description TOKEN GROUP [bytes=]`
 //! - `topic NAME PARTITIONS`, `drop-topic NAME`, `group-config GROUP KEY VALUE`: change the metadata.
-//! - `work`: finishes the computations that the coordinator has asked for.
-//! - `forget TEXT`: removes the records with this text from the log, as a compaction or a fault does.
-//! - `records on|off`: prints records, or only answers.
+//! - `work`: finishes the computations that the coordinator has requested.
+//! - `forget TEXT`: removes the records with this text from the log, to simulate compaction or corruption.
+//! - `records on|off`: prints records, or only responses.
 //!
 //! Commands for share groups:
 //!
 //! - `share TOKEN GROUP [epoch=] [topics=] [rack=]`: a heartbeat.
 //! - `describe-share TOKEN GROUP`, `has-member TOKEN GROUP`, `partitions TOKEN GROUP`
 //! - `alter TOKEN GROUP TOPIC:PARTITION:OFFSET...`, `delete-share-offsets TOKEN GROUP TOPIC...`
-//! - `work [fail=CODE] [only=PARTITION]`: prints the requests to share coordinators, and answers them.
+//! - `work [fail=CODE] [only=PARTITION]`: prints the requests to share coordinators, and responds to them.
 //!
 //! Member ids are printed as `m1`, `m2` and so on, in the order in which they were assigned. Scripts can use
 //! these names.

@@ -1,5 +1,6 @@
-//! Random members of all types in one group. After every step, a coordinator that loads the log must equal
-//! the one that wrote it, wherever the log was compacted.
+//! A property test in which members of all types act randomly on one group. After every step, a coordinator
+//! that loads the log must have the same state as the one that wrote it, no matter how far the log was
+//! compacted.
 
 mod shares;
 
@@ -26,7 +27,8 @@ const TOPICS: [&str; 3] = ["a", "b", "big"];
 
 #[derive(Clone, Debug)]
 enum Move {
-    /// A join, or a leave with a negative epoch. Bits of `topics` choose topics, and the regular expression.
+    /// A join, or a leave if the epoch is negative. The bits of `topics` select the subscribed topics and the
+    /// regular expression.
     Consumer {
         member: u8,
         epoch: i32,
@@ -38,7 +40,7 @@ enum Move {
         epoch: i32,
         is_static: bool,
     },
-    /// A heartbeat of the member at this index, which has given up its partitions or not.
+    /// A heartbeat of the member at this index, which has revoked its partitions if `revokes` is true.
     Beat {
         index: usize,
         revokes: bool,
@@ -108,8 +110,8 @@ fn ask<Q: Ask<Groups>>(groups: &mut Groups, question: Q) -> Q::Answer {
     Q::answer(answer).expect("the declared answer")
 }
 
-/// Returns the log after a compaction of its first `cleaned` records. Old tombstones go too, if `purges` is
-/// true.
+/// Returns the log after a compaction of its first `cleaned` records, which also removes their tombstones if
+/// `purges` is true.
 fn compacted(log: &[Entry], cleaned: usize, purges: bool) -> Vec<Entry> {
     let last: HashMap<&Bytes, usize> =
         log[..cleaned].iter().enumerate().map(|(at, (key, _))| (key, at)).collect();
@@ -241,7 +243,8 @@ impl World {
         self.submit(commands);
     }
 
-    /// Returns the heartbeat of a member that uses the new protocols, and is not away.
+    /// Returns the heartbeat of the member at `index`, unless it uses the classic protocol or has left
+    /// temporarily.
     fn beat(&mut self, index: usize, revokes: bool) -> Option<Command> {
         fn of<K: GroupKind>(
             group: &Described<K>,
@@ -296,7 +299,8 @@ impl World {
         }
     }
 
-    /// Returns what the log must tell about the group. A classic group logs only a part of its state.
+    /// Returns the state of the group that must be recoverable from the log. Classic groups are excluded,
+    /// because they log only part of their state.
     fn picture(groups: &mut Groups) -> impl PartialEq + std::fmt::Debug + use<> {
         let consumers = ask(groups, DescribeConsumerGroup("g".into())).ok();
         let streams = ask(groups, DescribeStreamsGroup("g".into())).ok().map(|it| (it.group, it.topology));
@@ -338,11 +342,11 @@ impl World {
         }
     }
 
-    /// Lets the members that are left follow the protocol, until all others have timed out.
+    /// Lets the remaining members follow the protocol until all other members have timed out.
     fn settle(&mut self) {
         self.refuses = false;
         for _ in 0..12 {
-            // Members that time out change the indexes, so each round has all.
+            // The indexes shift when members time out, so each round tries all of them.
             (0..8).for_each(|index| self.play(Move::Beat { index, revokes: true }));
             self.play(Move::Work);
             self.pass(6_000);

@@ -9,10 +9,10 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 use super::Driver;
 use crate::{Durable, Hosted};
 
-/// Size in bytes at which a batch ends and the next one begins, except between inseparable records. Kafka's
-/// default limit for a batch is twice this.
+/// Size in bytes at which a new batch is started, except between inseparable records. This is half of Kafka's
+/// default maximum batch size.
 const BATCH_BYTES: usize = 512 << 10;
-/// Maximum bytes that a record takes in a batch, beside its key and value.
+/// Maximum number of bytes that a record takes in a batch in addition to its key and value.
 const RECORD_OVERHEAD: usize = 32;
 
 impl<C: Hosted> Driver<C> {
@@ -38,8 +38,8 @@ impl<C: Hosted> Driver<C> {
                     last = Some(durable);
                 }
                 Err(error) => {
-                    // No warning for transactional records: the log refuses those of fenced producers, which
-                    // is normal.
+                    // Do not warn about transactional records, because it is normal for the log to refuse
+                    // those of fenced producers.
                     if C::transaction(&records[accepted]).is_none() {
                         tracing::warn!(
                             partition = self.partition,
@@ -56,8 +56,8 @@ impl<C: Hosted> Driver<C> {
     }
 }
 
-/// Encodes one batch from the start of `records`. Returns the batch and its number of records, at least one.
-/// These records belong to the same transaction, or to none.
+/// Encodes one batch from the start of `records`, and returns it with its number of records, which is at
+/// least one. The records of a batch either all belong to the same transaction or are all non-transactional.
 fn encode<C: Hosted>(
     records: &[C::Record],
     codec: Codec,

@@ -1,4 +1,9 @@
-//! Counts the memory of a shard, and refuses new groups and ids beyond the node's limit (ADR 0054).
+//! Accounts for the memory usage of a shard, and refuses new groups and ids beyond the node's limit (ADR
+//! 0054).
+//!
+//! Measuring a shard may visit all of its state, which is too slow to do for every request. Therefore only
+//! the estimated size of a new group or id is added immediately, and all other changes are picked up by a
+//! delayed recount.
 
 use ottla_config::{Creator, Holding};
 use ottla_net::blocking::block_in_place_if;
@@ -7,17 +12,19 @@ use ottla_types::{ErrorCode, Millis};
 use super::{Outcome, State};
 use crate::Hosted;
 
-/// Time in milliseconds from a change to the next count. Each MiB of the shard adds as much again.
+/// Delay in milliseconds between a change and the next recount. Each MiB of the shard adds the same delay
+/// again.
 const RECOUNT_MS: i64 = 1_000;
-/// Longest time in milliseconds from a change to the next count.
+/// Maximum delay in milliseconds between a change and the next recount.
 const MAX_RECOUNT_MS: i64 = 60_000;
-/// Size of a shard in bytes from which a count leaves the worker thread.
+/// Shard size in bytes above which a recount runs in `block_in_place`, so that it does not block a runtime
+/// worker.
 const LONG_COUNT: usize = 8 << 20;
 
-/// The memory of a shard. New keys count at once, and all other changes with the next count.
+/// The memory accounting of a shard.
 pub(super) struct Counted {
     holding: Holding,
-    /// Time of the next count. `None` if the shard is small, and has not changed since the last one.
+    /// Time of the next recount. `None` if the shard is small and has not changed since the last one.
     due: Option<Millis>,
 }
 
@@ -26,7 +33,7 @@ impl Counted {
         Self { holding, due: None }
     }
 
-    /// Plans the next count.
+    /// Schedules a recount.
     pub(super) fn changed(&mut self, now: Millis) {
         let mebibytes = (self.holding.bytes() >> 20) as i64;
         let due = now.plus((RECOUNT_MS * (1 + mebibytes)).min(MAX_RECOUNT_MS));
@@ -35,10 +42,11 @@ impl Counted {
 }
 
 impl<C: Hosted> State<C> {
-    /// Reserves memory for the new keys of a client's command.
+    /// Reserves memory for the group or id that a client's command would create.
     ///
     /// # Errors
-    /// `COORDINATOR_LOAD_IN_PROGRESS`. Clients retry it after a pause, and keep their connection.
+    /// `COORDINATOR_LOAD_IN_PROGRESS` if memory is short. Clients retry this error after a backoff and keep
+    /// their connection.
     pub(super) fn reserve(&mut self, client: &Creator<'_>, command: &C::Command, now: Millis) -> Outcome<()> {
         let (Some(counted), Some(core)) = (&mut self.counted, self.shard.core()) else { return Ok(()) };
         let bytes = core.growth(command);
@@ -57,12 +65,13 @@ impl<C: Hosted> State<C> {
         Ok(())
     }
 
-    /// Counts the whole shard. A shard that does not lead has no state.
+    /// Measures the whole shard. A shard that is loading or closed counts as empty.
     pub(super) fn recount(&mut self, now: Millis) {
         if let Some(Counted { holding, due }) = &mut self.counted {
             let count = || self.shard.core().map_or(0, C::memory);
             holding.set(block_in_place_if(holding.bytes() > LONG_COUNT, count));
-            // Other state can cause a shortage while this shard does not change.
+            // A large shard is rechecked periodically, because the growth of other state can cause a shortage
+            // even if this shard does not change.
             *due = holding.is_large().then(|| now.plus(MAX_RECOUNT_MS));
         }
     }
@@ -72,7 +81,7 @@ impl<C: Hosted> State<C> {
         self.counted.as_ref()?.holding.must_shrink().then(C::on_memory_shortage)?
     }
 
-    /// Returns the time of the next timer or count.
+    /// Returns the time of the next timer or recount.
     pub(super) fn deadline(&self) -> Option<Millis> {
         self.shard.deadline().into_iter().chain(self.next_count()).min()
     }

@@ -1,8 +1,10 @@
-//! Lets a group's first commit in a topic wait for the backup (docs/adr/0044).
+//! Delays the response to a group's first offset commit for a topic until the backup has stored it
+//! (docs/adr/0044).
 //!
-//! A restore gives positions only to the groups that it knows. With `auto.offset.reset=latest`, any other
-//! group would skip its input. A share group has no commits, so its members wait for their partitions
-//! instead.
+//! A restore can only set offsets for groups that are in the backup, and with `auto.offset.reset=latest` any
+//! other group would skip its input. A first commit therefore triggers an early backup, and waits for it for
+//! a limited time. Share groups do not commit offsets, so for them it is the assignment of new partitions
+//! that waits.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -24,13 +26,14 @@ use tokio::{
 
 use crate::{Coordinators, Outcome};
 
-/// Longest wait of a commit for the backup. Then it is answered, and no commit waits until a backup succeeds.
+/// Maximum time that a commit waits for the backup. After a timeout the response is sent anyway, and no
+/// commit waits until a backup has succeeded again.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The first commits that the backup has not taken yet.
+/// The first commits that the backup task has not picked up yet.
 #[derive(Default)]
 pub struct FirstCommits {
-    /// `None` until the backup runs.
+    /// `None` until the backup task runs.
     waiting: Mutex<Option<WaitingCommits>>,
     added: Notify,
     is_prompt: AtomicBool,
@@ -38,7 +41,8 @@ pub struct FirstCommits {
     starting: Mutex<HashMap<Arc<str>, Arc<[TopicPartitionId]>>>,
 }
 
-/// Shows new partitions of a share group to the backup, until this value is dropped.
+/// A guard that makes the newly initialized partitions of a share group visible to the backup until it is
+/// dropped.
 pub(super) struct Starting<'a> {
     commits: &'a FirstCommits,
     group: Arc<str>,
@@ -55,7 +59,7 @@ impl Drop for Starting<'_> {
     }
 }
 
-/// Commits that wait until this value is dropped.
+/// A set of commits whose responses are delayed until this value is dropped.
 #[derive(Default)]
 pub struct WaitingCommits {
     /// Their partitions of `__consumer_offsets`.
@@ -64,13 +68,13 @@ pub struct WaitingCommits {
 }
 
 impl FirstCommits {
-    /// Takes the waiting commits. No commit is noted before the first call.
+    /// Takes the waiting commits. Commits are only tracked after the first call.
     pub fn take(&self) -> WaitingCommits {
         self.waiting.lock().replace(WaitingCommits::default()).unwrap_or_default()
     }
 
-    /// Notes whether the backup takes commits at once. Otherwise they do not wait, so that a failing store
-    /// delays no consumer.
+    /// Records whether the backup is currently storing commits promptly. While it is not, commits do not
+    /// wait, so that an outage of object storage does not delay consumers.
     pub fn set_prompt(&self, is_prompt: bool) {
         self.is_prompt.store(is_prompt, Ordering::Relaxed);
     }
@@ -80,8 +84,9 @@ impl FirstCommits {
         self.added.notified().await;
     }
 
-    /// Returns the partitions that a share group gets after the backup. They have state already. Call it
-    /// before asking the group for its partitions, or both answers could lack one.
+    /// Returns the partitions of a share group that are initialized, but wait for the backup before they are
+    /// assigned. Call this before querying the group for its partitions, because otherwise a partition could
+    /// be missing from both results.
     pub fn starting(&self, group: &str) -> Vec<TopicPartitionId> {
         self.starting.lock().get(group).map(|shown| shown.to_vec()).unwrap_or_default()
     }
@@ -91,15 +96,15 @@ impl FirstCommits {
         Starting { commits: self, group, partitions }
     }
 
-    /// Waits for a channel from [`add`](Self::add), at most for [`PATIENCE`].
+    /// Waits until a channel from [`add`](Self::add) closes, for at most [`PATIENCE`].
     pub(super) async fn wait(&self, mut released: watch::Receiver<()>) {
         if timeout(PATIENCE, released.changed()).await.is_err() {
             self.set_prompt(false);
         }
     }
 
-    /// Asks for a backup of a shard. The returned channel closes afterwards. `None` unless the backup is
-    /// prompt.
+    /// Requests a backup of a shard, and returns a channel that closes once it has run. Returns `None` if the
+    /// caller should not wait, because the backup is not running or not keeping up.
     pub(super) fn add(&self, shard: i32) -> Option<watch::Receiver<()>> {
         let mut waiting = self.waiting.lock();
         let waiting = waiting.as_mut()?;
@@ -116,7 +121,8 @@ impl Coordinators<Groups> {
         &self.world.parts.first_commits
     }
 
-    /// Returns the wait for the backup, if this outcome of a commit must not be sent before it.
+    /// If this is the outcome of a first commit, returns a future that must complete before the response is
+    /// sent.
     pub fn backup_of(&self, outcome: &Outcome<OffsetCommitAnswer>) -> Option<BoxFuture<'static, ()>> {
         let group = outcome.as_ref().ok()?.first_of.as_ref()?;
         let released = self.first_commits().add(self.partition_of(group))?;

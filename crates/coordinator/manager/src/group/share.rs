@@ -1,4 +1,5 @@
-//! Share groups: requests to share coordinators, and the questions of a partition's leader.
+//! The I/O of share groups: their requests to share coordinators, and the queries that partition leaders send
+//! to the group coordinator.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
@@ -18,9 +19,11 @@ use tokio::time::timeout;
 
 use crate::{Coordinators, StateStore, driver::Driver};
 
-/// Maximum number of a group's requests that wait for share coordinators. Further ones are sent later.
+/// Maximum number of requests that one group has in flight to share coordinators. Further ones are sent
+/// later.
 const IN_FLIGHT: usize = 1_024;
-/// Time between two checks that this broker still has the group, while its requests are repeated.
+/// Interval at which to check that this broker still coordinates the group while its requests are being
+/// retried.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Sends a group's requests to the share coordinators. Then passes the results to the shard.
@@ -29,12 +32,14 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
     let errors = loop {
         match timeout(CHECK_INTERVAL, &mut errors).await {
             Ok(errors) => break errors,
-            // No epoch fences a deletion. A late deletion could remove the state of the next coordinator.
+            // Stop retrying once leadership is lost. Deletions are not fenced by an epoch, so a late one
+            // could remove state that the next coordinator has created.
             Err(_) if shard.with_shard(|shard| shard.is_closed()) => return,
             Err(_) => {}
         }
     };
-    // A share group has no commits. The backup learns its partitions before its members get them.
+    // A share group has no commits, so the backup must learn of new partitions before they are assigned to
+    // members.
     let backup = &shard.world.parts.first_commits;
     let started = started(&work, &errors);
     let has_other_changes = started.len() < work.changes.len();
@@ -51,13 +56,13 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
     }
 }
 
-/// Returns the partitions that have got new state.
+/// Returns the partitions that were initialized successfully.
 fn started(work: &StateWork, errors: &BTreeMap<TopicPartitionId, ApiError>) -> Arc<[TopicPartitionId]> {
     let asked = work.changes.iter().filter(|(_, change)| **change != StateChange::Delete);
     asked.map(|(partition, _)| *partition).filter(|partition| !errors.contains_key(partition)).collect()
 }
 
-/// Returns the partitions whose requests have failed.
+/// Sends all requests, and returns the errors of those that failed.
 async fn send_all(store: Arc<StateStore>, work: StateWork) -> BTreeMap<TopicPartitionId, ApiError> {
     let group = work.group_id;
     let send = move |(partition, change): (TopicPartitionId, StateChange)| {
@@ -77,8 +82,8 @@ async fn send_all(store: Arc<StateStore>, work: StateWork) -> BTreeMap<TopicPart
 }
 
 impl Coordinators<Groups> {
-    /// Asks the coordinator of a share group, on whichever broker, whether the group has a member. Returns
-    /// `None` if the coordinator does not answer, or loads.
+    /// Queries the coordinator of a share group, which may be on another broker, whether the group has a
+    /// member. Returns `None` if the coordinator does not respond or is still loading.
     pub fn has_share_member(&self, group: &Arc<str>, member: &str) -> BoxFuture<'static, Option<bool>> {
         let image = self.world.image.get();
         let member_id = Arc::<str>::from(member);
@@ -96,8 +101,8 @@ impl Coordinators<Groups> {
         }
     }
 
-    /// Asks the coordinator of a share group, on whichever broker, whether a member has the partition.
-    /// Returns false if the coordinator does not answer.
+    /// Queries the coordinator of a share group, which may be on another broker, whether the partition is
+    /// assigned to a member. Returns false if the coordinator does not respond.
     pub fn has_assigned(&self, key: &ShareKey) -> BoxFuture<'static, bool> {
         let image = self.world.image.get();
         let ShareKey { ref group, partition } = *key;

@@ -1,8 +1,9 @@
-//! Sends questions to the share coordinators of other brokers.
+//! Sends share state requests to the share coordinators on other brokers.
 //!
-//! A connection answers in order, and Kafka serves only one of its requests at a time. So each API has
-//! several connections to a broker, its lanes. A question takes a free lane, and waits for no other question.
-//! If all lanes are busy, questions queue up. The next free lane sends them together, one request per group.
+//! Kafka processes only one request per connection at a time and responds in order, so a slow request would
+//! delay all others on its connection. Each API therefore has several connections to a broker, called lanes.
+//! A call for one share partition takes a free lane, where it does not wait for any other call. If all lanes
+//! are busy, calls are queued, and the next free lane sends them together, in one request per group.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -27,15 +28,15 @@ use tokio::sync::oneshot;
 
 use crate::Coordinators;
 
-/// Maximum number of questions that wait for a lane, per API and broker. Further ones fail, and are repeated.
+/// Maximum number of calls that wait for a lane, per API and broker. Further ones fail and are retried.
 const MAX_QUEUED: usize = 100_000;
 /// Maximum number of entries in one request. An entry can have 1 MB, and a request is limited to 100 MB.
 const MAX_TOGETHER: usize = 64;
 
-/// The answers of a response, by partition.
+/// The results in a response, by partition.
 pub(crate) type Answers<T> = HashMap<TopicPartitionId, Result<T, ApiError>>;
 
-/// A question as a part of Kafka's request.
+/// An operation on one share partition that can be sent as an entry of a Kafka request.
 pub(crate) trait Remote: Question {
     type Request: Request<Response = Self::Response> + Send + Sync + 'static;
     type Response: ErrorCodes + Send + 'static;
@@ -45,7 +46,7 @@ pub(crate) trait Remote: Question {
 
     fn outbox(outboxes: &Outboxes) -> &Arc<Outbox<Self>>;
 
-    /// Returns the request for questions of one group.
+    /// Builds one request from operations that belong to the same group.
     fn request(group: &str, questions: &[Self]) -> Self::Request;
 
     fn answers(response: Self::Response) -> Answers<Self::Value>;
@@ -90,7 +91,7 @@ pub(crate) type Transport<Q> = Box<
 
 type Reply<Q> = oneshot::Sender<Result<<Q as Question>::Value, ApiError>>;
 
-/// The questions of one API that wait for other brokers.
+/// The calls of one API that are waiting to be sent to other brokers.
 pub(crate) struct Outbox<Q: Remote> {
     transport: Transport<Q>,
     queues: Mutex<HashMap<NodeId, Queue<Q>>>,
@@ -98,7 +99,8 @@ pub(crate) struct Outbox<Q: Remote> {
 
 struct Queue<Q: Remote> {
     calls: VecDeque<Call<Q>>,
-    /// Numbers of the free lanes. The last one was used last, so little traffic opens few connections.
+    /// The free lanes, as a stack. The most recently used lane is reused first, so that light traffic opens
+    /// few connections.
     free: Vec<usize>,
 }
 
@@ -128,7 +130,7 @@ impl<Q: Remote> Outbox<Q> {
                 match peer?.ask::<Q::Request>(Q::VERSIONS, |_| request).await {
                     Ok((_, response)) => Some(response),
                     Err(error) => {
-                        tracing::debug!("The share coordinator {} did not answer: {error}", lane.broker);
+                        tracing::debug!("Share state request to broker {} failed: {error}", lane.broker);
                         None
                     }
                 }
@@ -137,9 +139,9 @@ impl<Q: Remote> Outbox<Q> {
         }))
     }
 
-    /// Queues a question. The receiver fails if the queue is full, or if the broker does not answer.
+    /// Queues a call. The receiver fails if the queue is full, or if the broker does not respond.
     ///
-    /// A question whose receiver is dropped is not sent.
+    /// A call whose receiver has been dropped is not sent.
     pub(crate) fn send(
         self: &Arc<Self>,
         broker: NodeId,
@@ -149,7 +151,7 @@ impl<Q: Remote> Outbox<Q> {
         let mut queues = self.queues.lock();
         let new = || Queue { calls: VecDeque::new(), free: (0..Q::LANES).rev().collect() };
         let queue = queues.entry(broker).or_insert_with(new);
-        // Callers give up in the order of the queue.
+        // Callers time out in queue order, so abandoned calls are at the front.
         while queue.calls.pop_front_if(|call| call.reply.is_closed()).is_some() {}
         if queue.calls.len() < MAX_QUEUED {
             queue.calls.push_back(Call { question, reply });
@@ -160,7 +162,7 @@ impl<Q: Remote> Outbox<Q> {
         receiver
     }
 
-    /// Sends questions over a lane until none is left.
+    /// Sends queued calls over a lane until none are left.
     async fn drain(self: Arc<Self>, lane: Lane) {
         while let Some(calls) = self.take(lane) {
             let exchanges: Vec<_> = by_request(calls).into_iter().map(|it| self.exchange(lane, it)).collect();
@@ -168,7 +170,7 @@ impl<Q: Remote> Outbox<Q> {
         }
     }
 
-    /// Takes the next questions. Frees the lane if there are none.
+    /// Takes the next calls from the queue, or frees the lane if there are none.
     fn take(&self, lane: Lane) -> Option<Vec<Call<Q>>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&lane.broker)?;
@@ -181,7 +183,8 @@ impl<Q: Remote> Outbox<Q> {
         Some(calls)
     }
 
-    /// Sends one request, and passes on its answers. `calls` belong to one group, and are not empty.
+    /// Sends one request and passes its results to the callers. `calls` must belong to one group and not be
+    /// empty.
     fn exchange(&self, lane: Lane, calls: Vec<Call<Q>>) -> BoxFuture<'static, ()> {
         let (questions, replies): (Vec<Q>, Vec<Reply<Q>>) =
             calls.into_iter().map(|call| (call.question, call.reply)).unzip();
@@ -201,8 +204,8 @@ impl<Q: Remote> Outbox<Q> {
     }
 }
 
-/// Splits questions into requests. A request has one group. Its response has one answer per partition, so a
-/// second question about a partition goes into a second request.
+/// Splits calls into requests, each for a single group. A response has only one result per partition, so a
+/// second call for the same partition goes into a second request.
 fn by_request<Q: Remote>(calls: Vec<Call<Q>>) -> Vec<Vec<Call<Q>>> {
     let mut asked: HashMap<ShareKey, usize> = HashMap::new();
     let mut requests: BTreeMap<_, Vec<Call<Q>>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The requests and responses of the five questions.
+//! Converts the five share state operations to Kafka's requests, and Kafka's responses to their results.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -23,7 +23,7 @@ use super::outbox::{Answers, Outbox, Outboxes, Remote};
 
 /// Implements [`Remote`]. The messages of the five APIs differ only in their entries for a partition.
 ///
-/// `request` completes the entry of a question, and `value` reads the entry of a successful answer.
+/// `request` fills in the request entry of one operation, and `value` converts a successful response entry.
 macro_rules! remote {
     (
         $question:ty: $request:ident => $response:ident, $module:ident::$topic:ident;
@@ -98,7 +98,8 @@ remote! {
     value |it| StoredState {
         state_epoch: it.state_epoch,
         start: it.start_offset,
-        // Kafka stores batches without a check. The records of an invalid one are delivered again.
+        // Kafka stores batches without validating them. An invalid batch is dropped, so that its records are
+        // delivered again.
         batches: it.state_batches.iter().filter_map(|batch| StateBatch::try_from(batch).ok()).collect(),
     };
 }

@@ -1,4 +1,4 @@
-//! Consumer groups: work beside the shard, and records that must stay together.
+//! Consumer groups: computations that run outside the shard's lock, and records that must stay in one batch.
 
 use std::{collections::BTreeSet, sync::mpsc};
 

@@ -1,4 +1,4 @@
-//! Share coordinators, and the store that asks them.
+//! Share coordinators and their client, the `StateStore`.
 
 use futures::future::join_all;
 use ottla_codec::messages::{
@@ -49,7 +49,7 @@ fn image(leader: Option<i32>) -> Arc<Image> {
     with(&Arc::new(Image::new()), records)
 }
 
-/// Returns the store of broker 1, and its writes to other brokers.
+/// Returns the `StateStore` of broker 1, and a receiver of the write requests that it sends to other brokers.
 fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<StateStore>, mpsc::Receiver<Sent>) {
     let config =
         StateConfig { cold_snapshot_interval_ms: 1_000, prune_interval_ms: 1_000, updates_per_snapshot: 9 };
@@ -84,7 +84,7 @@ fn code<T>(answer: Result<T, ApiError>) -> ErrorCode {
     answer.map_or_else(|error| error.code, |_| ErrorCode::NONE)
 }
 
-/// Answers each partition of a request with the same error.
+/// Responds to a request with the same error for each partition.
 fn respond(sent: Sent, error: ErrorCode) {
     let (_, request, respond) = sent;
     let results = request.topics.iter().map(|topic| {

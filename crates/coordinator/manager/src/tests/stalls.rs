@@ -1,4 +1,4 @@
-//! Records that the log accepts but does not replicate in time. No answer may depend on them.
+//! Records that the log accepts but does not replicate in time. No response may depend on them.
 
 use super::*;
 
@@ -96,7 +96,7 @@ async fn stays_small_when_clients_retry_during_a_stall() {
         assert!(read.await.is_ok() && written.await.is_ok());
         assert!(shard.appends() <= 1, "{} appends are waited for", shard.appends());
     }
-    // All but the last append are durable now. Later answers depend on the last one.
+    // All but the last append are durable now. Later responses depend on the last one.
     log.hold();
     log.durable.send_modify(|state| state.0 -= 1);
     tokio::task::yield_now().await;

@@ -34,10 +34,10 @@ const STATE_ID: TopicId = TopicId::METADATA;
 #[derive(Default)]
 struct TestBrokers {
     refused: Mutex<HashMap<i32, ErrorCode>>,
-    /// Brokers that do not answer.
+    /// Brokers that do not respond.
     silent: Mutex<Vec<NodeId>>,
-    /// Answers of another coordinator to AddPartitionsToTxn. After the last one, it refuses every transaction
-    /// as a whole.
+    /// The error codes with which a remote coordinator responds to AddPartitionsToTxn, taken from the end.
+    /// Once they are used up, requests fail with a top-level error.
     joined: Mutex<Vec<ErrorCode>>,
     /// The markers of all requests, as `broker: partition outcome`.
     received: Mutex<Vec<String>>,
@@ -386,7 +386,7 @@ async fn retries_more_often_when_the_backoff_is_short() {
     }
 }
 
-/// The feature level decides about the format of records.
+/// The level of `transaction.version` determines the record format.
 #[tokio::test(start_paused = true)]
 async fn follows_the_version_of_the_cluster() {
     use ottla_codec::persisted::metadata::FeatureLevelRecord;

@@ -1,4 +1,4 @@
-//! All coordinators of a broker: they follow the metadata and run timers.
+//! Tests of `Coordinators` as a whole: reacting to metadata changes and running timers.
 
 use ottla_codec::{
     StrBytes,
@@ -114,7 +114,8 @@ async fn loads_and_drops_partitions_when_leadership_moves() {
     coordinators.apply_image(&image);
     assert_eq!(commit_error(ask(&coordinators, commit(7)).await), ErrorCode::NONE);
     let waiting = coordinators.submit("g", join(""));
-    // Only the epoch changes. No other broker can have led, so the group goes on without a reload.
+    // Only the epoch changes. No other broker can have led in between, so the group continues without a
+    // reload.
     let image = with(&image, vec![partition(OFFSETS_ID, 0, 1, 1), partition(OFFSETS_ID, 1, 1, 1)]);
     coordinators.apply_image(&image);
     assert_eq!(offset(ask(&coordinators, fetch()).await), 7);

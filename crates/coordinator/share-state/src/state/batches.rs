@@ -11,10 +11,11 @@ use crate::{RecordState, StateBatch};
 
 /// Maximum number of batches of a share partition. A write that exceeds it gets `INVALID_REQUEST`.
 ///
-/// A batch takes 20 bytes. So a snapshot fits into the default `max.message.bytes`, with any group id.
+/// A batch takes 20 bytes, so a snapshot fits into the default `max.message.bytes` with any group id.
 pub const MAX_BATCHES: usize = 50_000;
 
-/// The state of a record. The higher rank wins, so the order of the fields matters.
+/// The delivery count and state of a record. Where batches overlap, the higher rank wins, so the order of the
+/// fields matters for the derived `Ord`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     delivery_count: i16,
@@ -27,14 +28,15 @@ impl Rank {
     }
 }
 
-/// Batches that do not overlap. Equal neighbours are one batch.
+/// Non-overlapping batches. Adjacent batches with the same rank are coalesced.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Batches(RangeMap<Offset, Rank>);
 
 impl Batches {
-    /// Merges batches of any order, and drops their offsets before `start`.
+    /// Merges batches that may overlap and be in any order, dropping the offsets before `start`.
     pub(super) fn of(batches: &[StateBatch], start: Offset) -> Self {
-        // In ascending rank, each batch simply overwrites the earlier ones. Overlaps then cost no extra time.
+        // Inserted by ascending rank, each batch can simply overwrite the earlier ones, so overlaps cost no
+        // extra time.
         let mut ranked: Vec<&StateBatch> = batches.iter().collect();
         ranked.sort_unstable_by_key(|batch| Rank::of(batch));
         let cut = |batch: &StateBatch| (batch.offsets.start.max(start)..batch.offsets.end, Rank::of(batch));
@@ -57,7 +59,7 @@ impl Batches {
         self.0.iter().filter(|(_, rank)| is_finished(rank.state)).map(|(at, _)| at.end - at.start).sum()
     }
 
-    /// Drops the offsets before `start`, and takes those of `changes` that have a higher rank.
+    /// Drops the offsets before `start`, and applies `changes` except where the stored rank is higher.
     pub(super) fn merge(&mut self, changes: &Self, start: Offset) {
         if self.0.first_range_value().is_some_and(|(first, _)| first.start < start) {
             self.0.remove(Offset::MIN..start);
@@ -76,9 +78,10 @@ impl Batches {
 
     /// True if [`merge`](Self::merge) keeps within [`MAX_BATCHES`].
     pub(super) fn has_room(&self, changes: &Self, start: Offset) -> bool {
-        // A state that Kafka wrote may exceed the limit. Such a state must be able to shrink.
+        // A state written by Kafka may already exceed the limit, and must still be able to shrink.
         let limit = MAX_BATCHES.max(self.len());
-        // A change adds at most one batch more than it overlaps. Only a state near the limit is copied.
+        // A change adds at most one batch more than it overlaps. This bound avoids cloning the state unless
+        // it is near the limit.
         let added: usize = changes.0.iter().map(|(offsets, _)| self.0.overlapping(offsets).count() + 1).sum();
         if self.len() + added <= limit {
             return true;
@@ -98,7 +101,7 @@ impl Batches {
     }
 }
 
-/// True if a leader can have written the batch.
+/// True if a leader could have written the batch.
 pub(super) fn is_valid(batch: &StateBatch) -> bool {
     batch.offsets.start >= 0 && !batch.offsets.is_empty() && batch.delivery_count >= 0
 }
@@ -107,7 +110,7 @@ pub(super) fn invalid_batch() -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, "A state batch has invalid offsets, state or delivery count.")
 }
 
-/// Converts between [`StateBatch`] and the equal structures of Kafka's messages and records.
+/// Converts between [`StateBatch`] and the equivalent structures in Kafka's messages and records.
 macro_rules! conversions {
     ($($module:ident)*) => {$(
         impl From<&StateBatch> for $module::StateBatch {

@@ -1,4 +1,4 @@
-//! The questions to the share coordinator, and its answers.
+//! The requests to the share coordinator, and its responses.
 
 use std::sync::Arc;
 
@@ -9,24 +9,24 @@ use ottla_types::{ApiError, LeaderEpoch, Offset};
 use super::ShareStates;
 use crate::{LogHistory, ShareKey, StateSummary, StateWrite, StoredState};
 
-/// Creates the state of a share partition, or replaces it. The group coordinator asks this.
+/// Creates or replaces the state of a share partition. Sent by the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Initialize {
     /// The share partition.
     pub key: ShareKey,
-    /// The epoch of the new state. It must not be lower than the stored one. With the stored epoch and an
-    /// unknown start, the request changes nothing.
+    /// The epoch of the new state, which must not be lower than the stored one. If it equals the stored epoch
+    /// and the start offset is unknown, the request changes nothing.
     pub state_epoch: i32,
     /// The start offset. May be [`UNKNOWN_START`](crate::UNKNOWN_START).
     pub start: Offset,
 }
 
 impl Initialize {
-    /// Returns the request of a partition's leader that replaces lost state. State is lost if it is
-    /// [missing](crate::errors::is_missing) although a member has the partition.
+    /// Returns the request with which a partition's leader recreates lost state. State counts as lost if it
+    /// is [missing](crate::errors::is_missing) although the partition is assigned to a member.
     ///
-    /// Group coordinators use higher epochs, so a late request replaces none of their states. Deliveries
-    /// begin at the log start, because any record may be unfinished.
+    /// The request uses epoch 0 and group coordinators use higher ones, so it cannot replace their state if
+    /// it arrives late. Delivery restarts at the log start offset, because any record may be unfinished.
     #[must_use]
     pub fn after_loss(key: ShareKey) -> Self {
         Self { key, state_epoch: 0, start: 0 }
@@ -40,7 +40,7 @@ pub struct Read {
     pub key: ShareKey,
     /// The leader epoch of the partition.
     pub leader_epoch: LeaderEpoch,
-    /// The leader's log. The state forgets the records that this log has lost.
+    /// The leader epochs of the leader's log. The state of records that this log has lost is discarded.
     pub history: LogHistory,
 }
 
@@ -80,7 +80,8 @@ pub enum Command {
     Summarize(Summarize),
     /// DeleteShareGroupState for one share partition.
     Delete(Delete),
-    /// Partitions have changed. A reset needs their leader epochs. See [`on_change`](Self::on_change).
+    /// Partitions have changed in the metadata. An offset reset needs their current leader epochs. See
+    /// [`on_change`](Self::on_change).
     SetImage {
         /// The newest metadata.
         image: Arc<Image>,
@@ -107,21 +108,21 @@ impl Command {
     }
 }
 
-/// The response to a command. Errors of the log have no message.
+/// The response to a command. Errors that come from the log carry no message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The answer to [`Initialize`], [`Write`] and [`Delete`].
+    /// The response to [`Initialize`], [`Write`] and [`Delete`].
     Done(Result<(), ApiError>),
-    /// The answer to [`Read`].
+    /// The response to [`Read`].
     State(Result<StoredState, ApiError>),
-    /// The answer to [`Summarize`].
+    /// The response to [`Summarize`].
     Summary(Result<StateSummary, ApiError>),
 }
 
 /// Work for the driver: delete the start of the log.
 ///
-/// Each replica must sync its log before it stores the new log start. Otherwise a power cut could keep the
-/// deletion, and lose the snapshots that replace the deleted records.
+/// Each replica must sync its log before it persists the new log start offset. Otherwise, after a power
+/// failure, the deletion could survive while the snapshots that replace the deleted records are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prune {
     /// The first offset that stays.
@@ -137,11 +138,11 @@ asks! {
     Delete => Answer::Done(Result<(), ApiError>), |it| Command::Delete(it);
 }
 
-/// A question about one share partition.
+/// A request about one share partition.
 pub trait Question:
     Ask<ShareStates, Answer = Result<<Self as Question>::Value, ApiError>> + Clone + Send + Sync
 {
-    /// The content of a successful answer.
+    /// The content of a successful response.
     type Value: Send + 'static;
 
     /// True for [`Write`].

@@ -7,7 +7,8 @@ use crate::ShareKey;
 impl ShareKey {
     /// Parses `group:topicId:partition` as Kafka does. The group's id may contain colons.
     ///
-    /// Several texts name the same key. The coordinator follows from the text that the key prints.
+    /// Different strings can parse to the same key, so the coordinator is chosen by the canonical form that
+    /// `Display` prints.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         // Java drops empty parts at the end, and accepts base64 with padding.

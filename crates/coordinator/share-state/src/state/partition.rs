@@ -14,7 +14,7 @@ pub(super) struct Stored {
     pub(super) state_epoch: i32,
     /// The leader epoch of the last read. As in Kafka, a new state begins with 0.
     pub(super) leader_epoch: LeaderEpoch,
-    /// The highest leader epoch, also of replaced states. Lower ones are fenced.
+    /// The highest leader epoch seen, including in states that were since replaced. Lower epochs are fenced.
     pub(super) fence: LeaderEpoch,
     pub(super) start: Offset,
     pub(super) finished: i32,
@@ -31,7 +31,7 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// Returns the state before an update at `offset` that follows no snapshot.
+    /// Returns the empty state to which an update at `offset` is applied if no snapshot precedes it.
     pub(super) fn starting_at(offset: Offset) -> Self {
         Self { start: UNKNOWN_START, needed_from: offset, ..Self::default() }
     }
@@ -71,17 +71,18 @@ impl Stored {
         self.updates = self.updates.saturating_add(1);
     }
 
-    /// Returns the offset from which on the state knows nothing.
+    /// Returns the offset after the last record that the state covers.
     pub(super) fn end(&self) -> Offset {
         self.batches.end().unwrap_or(self.start)
     }
 
-    /// Returns the state without the records that a leader's log has lost.
+    /// Returns the state truncated to the offset at which the leader's log diverges, which removes the
+    /// records that this log has lost.
     pub(super) fn within(&self, history: &LogHistory) -> Cow<'_, Self> {
         let Some(fork) = self.history.fork(history).filter(|fork| *fork < self.end()) else {
             return Cow::Borrowed(self);
         };
-        // An update can only add to a state. So the next record must be a snapshot.
+        // An update cannot remove anything from a state, so force the next record to be a snapshot.
         let mut rest = Self { start: self.start.min(fork), updates: u32::MAX, ..self.clone() };
         rest.finished = i32::try_from(rest.batches.truncate(fork)).unwrap_or(i32::MAX);
         Cow::Owned(rest)

@@ -13,7 +13,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use crate::{LogHistory, ShareKey, StateBatch};
 
-/// Tag of an empty field that stands for [`Snapshot::is_used`]. Kafka ignores it.
+/// The empty tagged field whose presence encodes [`Snapshot::is_used`]. Kafka ignores it.
 const USED_TAG: i32 = 10_000;
 
 /// One record about a share partition.
@@ -32,13 +32,14 @@ pub enum Record {
 pub struct Snapshot {
     /// See [`StoredState::state_epoch`](crate::StoredState::state_epoch).
     pub state_epoch: i32,
-    /// Wall clock of the last snapshot that a request has caused.
+    /// Wall clock time of the last snapshot that was caused by a request.
     pub created: Millis,
-    /// Wall clock of this snapshot. It differs from `created` in the snapshot of an idle share partition.
+    /// Wall clock time of this snapshot. It differs from `created` in the snapshot of an idle share
+    /// partition.
     pub written: Millis,
     /// True if a leader has changed the state since it was initialized. Always false in Kafka's snapshots.
     pub is_used: bool,
-    /// The state, as a change of an empty one.
+    /// The state, expressed as an update to an empty state.
     pub content: Update,
 }
 
@@ -55,7 +56,8 @@ pub struct Update {
     pub finished: i32,
     /// The records that have changed.
     pub batches: Vec<StateBatch>,
-    /// The log of the last write. Each record repeats it, so that a record of Kafka makes it unknown.
+    /// The log history of the last write. Every record repeats it, so that a record written by Kafka, which
+    /// lacks the field, resets it to unknown.
     pub history: LogHistory,
 }
 
@@ -78,7 +80,7 @@ macro_rules! from_key {
     };
 }
 
-/// Builds a value of Kafka from an [`Update`]. A snapshot has all fields of an update.
+/// Builds the value of a Kafka record from an [`Update`]. A snapshot has all fields of an update.
 macro_rules! to_value {
     ($type:ident, $update:expr) => {
         $type { unknown_tagged_fields: $update.history.to_fields(), ..$type::default() }
@@ -90,7 +92,8 @@ macro_rules! to_value {
     };
 }
 
-/// Drops invalid batches, which Kafka stores without a check. Their records are delivered again.
+/// Builds an [`Update`] from the value of a Kafka record. Kafka stores batches without validating them, so
+/// invalid ones are dropped here, and their records are delivered again.
 macro_rules! from_value {
     ($value:expr) => {
         Update {
@@ -128,7 +131,7 @@ impl Record {
         persisted.encode(0).map_err(|_| RecordError("a group id is longer than a record can hold"))
     }
 
-    /// Decodes a record. Returns `None` for records of later types.
+    /// Decodes a record. Returns `None` for unknown record types, which newer versions may write.
     ///
     /// # Errors
     /// If key or value are malformed or have an unknown version.

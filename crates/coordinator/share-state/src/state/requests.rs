@@ -1,4 +1,4 @@
-//! Decides on the five requests. The checks have Kafka's order and texts.
+//! Handles the five share state requests. The checks run in Kafka's order and use Kafka's error messages.
 
 use std::cmp::Ordering;
 
@@ -19,13 +19,15 @@ impl ShareStates {
         let old = self.states.get(&key);
         old.map_or(Ok(()), |old| check_state_epoch(old, state_epoch))?;
         self.check_exists(&key)?;
-        // A repeated request may arrive after the first deliveries. Unlike in Kafka, their outcomes stay.
-        // Kafka's group coordinator also uses one epoch for two resets, but only if no member has joined
-        // between them.
+        // A retried request may arrive after the first deliveries, and unlike in Kafka it must not erase
+        // their outcomes. A request with the stored epoch is not always a retry, because Kafka's group
+        // coordinator also uses one epoch for two resets, but it only does so if no member has joined between
+        // them.
         if old.is_some_and(|old| old.state_epoch == state_epoch && (old.is_used || start == UNKNOWN_START)) {
             return Ok(None);
         }
-        // Records of later epochs are newer than a reset, even if they get offsets before its start.
+        // Store the current leader epoch with a reset, because records of later epochs are newer than the
+        // reset and must be delivered even if their offsets are below its start offset.
         let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
         let history = match (old, partition) {
             (Some(old), _) if (old.state_epoch, old.start) == (state_epoch, start) => old.history.clone(),
@@ -44,7 +46,8 @@ impl ShareStates {
         Ok(Some(Record::Snapshot(key, snapshot)))
     }
 
-    /// Adds a record to `records` if the leader epoch is new, or if the log has lost records.
+    /// Returns the state. Also adds a record to `records` if the leader epoch is new, or if the partition's
+    /// log has lost records.
     pub(super) fn read(
         &self,
         request: Read,
@@ -76,7 +79,8 @@ impl ShareStates {
         check_sign("state epoch", write.state_epoch)?;
         let stored = self.states.get(&key).ok_or_else(|| uninitialized("Write"))?;
         check_leader_epoch(stored, write.leader_epoch)?;
-        // A higher epoch belongs to a deleted group with the same id. Kafka accepts it.
+        // Unlike Kafka, also refuse a higher epoch, which can only belong to a deleted group with the same
+        // id.
         if write.state_epoch != stored.state_epoch {
             return Err(fenced_state());
         }
@@ -84,10 +88,12 @@ impl ShareStates {
         if !write.batches.iter().all(is_valid) {
             return Err(invalid_batch());
         }
-        // The record of the leader's read may be lost, too.
+        // Check for lost records again, because the record that the leader's read wrote may have been lost as
+        // well.
         let stored = &*stored.within(&write.history);
         let history = stored.history.after(write.history);
-        // Writes may arrive out of order. The start never goes back, and a count belongs to its start.
+        // Writes may arrive out of order, so the start offset never moves backwards. The count of finished
+        // records is only valid for the start offset that it was sent with.
         let (start, finished) = match write.start.cmp(&stored.start) {
             Ordering::Less => (stored.start, stored.finished),
             Ordering::Equal => (stored.start, stored.finished.max(write.finished)),
@@ -130,7 +136,8 @@ impl ShareStates {
         }
     }
 
-    /// Returns a line for the broker's log if a record makes a state forget lost records.
+    /// Returns a line for the broker's log if this record rewinds a state because its partition has lost
+    /// records.
     pub(super) fn note_of_loss(&self, record: &Record) -> Option<String> {
         let Record::Snapshot(key, Snapshot { is_used: true, content, .. }) = record else { return None };
         let old_end = self.states.get(key)?.end();

@@ -1,4 +1,4 @@
-//! A share coordinator on a log in memory.
+//! Tests of a share coordinator on an in-memory log.
 
 mod golden;
 mod properties;

@@ -1,6 +1,7 @@
 //! Keeps the log short: snapshots of idle share partitions, pruning, and tombstones for deleted topics.
 //!
-//! Records start the timers. So a shard without writes has no timer after its log is pruned.
+//! The timers are only started when records are written, so a shard without writes has no timers once its log
+//! has been pruned.
 
 use ottla_state_machine::{Ctx, Decision, DecisionOf};
 use ottla_types::{Millis, Offset};
@@ -11,13 +12,13 @@ use crate::ShareKey;
 /// The two timers of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    /// The time of the next cold snapshots, and the log end when they were planned.
+    /// The time of the next round of cold snapshots, and the log end offset when it was scheduled.
     cold: Option<(Millis, Offset)>,
     prune: Option<Millis>,
 }
 
 impl Timers {
-    /// Starts the timers that do not run. `end` is the end of the log.
+    /// Starts the timers that are not already running. `end` is the log end offset.
     pub(super) fn start(&mut self, config: &StateConfig, now: Millis, end: Offset) {
         self.cold.get_or_insert((now.plus(config.cold_snapshot_interval_ms.into()), end));
         self.start_pruning(config, now);
@@ -49,8 +50,8 @@ impl ShareStates {
 
     /// Deletes the states of topics that are not in the image.
     ///
-    /// Such a topic cannot be too new for the image. Earlier coordinators have stopped at the metadata that
-    /// made this broker the leader.
+    /// A missing topic cannot merely be newer than the image, because earlier coordinators stopped at the
+    /// metadata change that made this broker the leader.
     pub(super) fn forget_deleted_topics(&mut self, now: Millis) -> DecisionOf<Self> {
         let deleted = self.states.keys().filter(|key| self.is_deleted(key));
         let records: Vec<_> = deleted.cloned().map(Record::Tombstone).collect();
@@ -71,7 +72,8 @@ impl ShareStates {
                 records.push(Record::Snapshot(key.clone(), Snapshot { created, is_used, ..snapshot }));
             }
         }
-        // Records that requests have written need another round. Records that this round writes do not.
+        // Schedule another round if requests have written records since `before`. The snapshots of this round
+        // alone do not need one.
         if self.next_offset > before {
             self.timers.start(&self.config, ctx.now, self.next_offset + records.len() as Offset);
         }
@@ -79,11 +81,11 @@ impl ShareStates {
         Decision { records, answers: Vec::new() }
     }
 
-    /// Hands out the deletion of the log before the oldest needed record. The shard holds this work back
-    /// until all accepted records are durable.
+    /// Requests the deletion of the log before the oldest record that is still needed. The shard delays this
+    /// work until all accepted records are durable.
     pub(super) fn prune(&mut self) -> DecisionOf<Self> {
         self.timers.prune = None;
-        // The last record always stays, so that the next load learns the log's end.
+        // Always keep the last record, so that the next load learns the log end offset.
         let before =
             self.states.values().map(|stored| stored.needed_from).min().unwrap_or(self.next_offset - 1);
         self.work.extend((before > 0).then_some(Prune { before }));

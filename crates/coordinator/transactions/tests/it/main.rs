@@ -1,4 +1,4 @@
-//! The integration tests of this crate. They are one program, because each program takes time to link.
+//! The integration tests of this crate, in a single binary to save link time.
 
 mod durable;
 mod golden;

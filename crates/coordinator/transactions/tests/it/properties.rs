@@ -1,4 +1,5 @@
-//! Random clients, timeouts, late markers and crashes. Every transaction must have one outcome, and must end.
+//! Property test with random clients, timeouts, delayed markers and crashes. Every transaction must end, and
+//! its outcome must never change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +23,7 @@ enum Event {
     Init(usize),
     Add(usize, i32),
     End(usize, bool),
-    /// Some partitions write the oldest markers that are left.
+    /// Writes up to this many of the oldest outstanding markers.
     Write(usize),
     Pass(i64),
     Crash,
@@ -185,7 +186,7 @@ impl World {
 }
 
 proptest! {
-    /// With a new epoch for every transaction, an epoch names a transaction.
+    /// With an epoch bump for every transaction, the epoch identifies the transaction.
     #[test]
     fn every_transaction_has_one_outcome(events in prop::collection::vec(event(), 1..80)) {
         let mut world = World::new(2);

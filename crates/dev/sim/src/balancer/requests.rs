@@ -1,4 +1,4 @@
-//! Turns the balancer's actions into commands for the controller, and judges the answers.
+//! Turns the balancer's actions into commands for the controller, and checks the responses.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +17,8 @@ use ottla_controller_core::{Answer, Command};
 use ottla_metadata::ResourceType;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-/// Returns the commands of one step, in order. `shrinks` is a planted fault: moves keep one replica.
+/// Returns the commands of one step, in order. `shrinks` is an injected bug that makes each reassignment keep
+/// only one replica.
 pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
     let Actions { settings, reassignments, elections, .. } = actions;
     let commands = [
@@ -28,7 +29,7 @@ pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
     commands.into_iter().flatten().collect()
 }
 
-/// True if the controller has refused nothing that needs a second attempt.
+/// True if the response contains no error that requires a retry.
 pub(super) fn succeeded(answer: &Answer) -> bool {
     let harmless =
         [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NO_REASSIGNMENT_IN_PROGRESS];
@@ -46,7 +47,7 @@ pub(crate) fn configure(settings: &[Setting]) -> Command {
     let mut configs: BTreeMap<&Resource, Vec<AlterableConfig>> = BTreeMap::new();
     for Setting { resource, key, value } in settings {
         let config = AlterableConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire));
-        // Operation 0 sets a key, and 1 deletes it.
+        // Operation 0 is SET, and 1 is DELETE.
         configs.entry(resource).or_default().push(config.with_config_operation(value.is_none().into()));
     }
     let resources = configs.into_iter().map(|(resource, configs)| {

@@ -1,4 +1,5 @@
-//! Joins the answers of several nodes to one view of the cluster. Each answer has its own age.
+//! Combines the responses of several nodes into the balancer's snapshot of the cluster. Each response
+//! reflects a different point in time.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,14 +13,15 @@ use crate::{
     env::Env,
 };
 
-/// Pretended size of a record. Logs then differ enough for moves that even the bytes.
+/// The size that each record is assumed to have. It makes logs differ enough in size for the balancer to move
+/// replicas in order to even out disk usage.
 const RECORD_BYTES: u64 = 1 << 20;
 
-/// A broker's answers to DescribeLogDirs and DescribeConfigs.
+/// A broker's responses to DescribeLogDirs and DescribeConfigs.
 #[derive(Clone, Debug)]
 pub(crate) struct Described {
     dirs: Vec<Dir>,
-    /// The log dir and the bytes of each log.
+    /// The log directory and the size in bytes of each log.
     logs: BTreeMap<TopicPartitionId, (usize, u64)>,
     settings: Arc<ConfigValues>,
 }
@@ -45,12 +47,13 @@ impl Described {
 }
 
 pub(super) struct Survey {
-    /// The host's metadata.
+    /// The metadata of the broker that hosts the balancer.
     pub(super) image: Arc<Image>,
-    /// The controller's metadata, earlier and later. Only its running reassignments are read.
+    /// The controller's metadata from before and after `image` was read. Only the ongoing reassignments are
+    /// used.
     pub(super) listed: Vec<Arc<Image>>,
     pub(super) described: BTreeMap<NodeId, Described>,
-    /// The host's metadata after the wait for a silent broker. Only its in-sync sets are read.
+    /// The host's metadata after the wait for an unresponsive broker has timed out. Only the ISRs are used.
     pub(super) renewed: Option<Arc<Image>>,
 }
 

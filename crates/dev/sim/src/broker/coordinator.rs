@@ -1,6 +1,7 @@
-//! The broker's coordinators: the shards of `ottla-state-machine` over simulated replicas.
+//! The broker's coordinators: the shards of `ottla-state-machine`, running on simulated replicas.
 //!
-//! Simulates `ottla-coordinator-manager` without threads: loads shards, appends records and sends answers.
+//! Simulates `ottla-coordinator-manager` without threads: it loads shards, appends their records and sends
+//! their responses.
 
 use std::collections::BTreeMap;
 
@@ -34,21 +35,21 @@ pub(super) trait Simulated: Coordinator<Command: Clone> + Sized {
     /// Returns the shards of this kind, by partition.
     fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, Led<Self>>;
 
-    /// Returns the message with an answer.
+    /// Wraps a response in a message.
     fn answer(id: u64, answer: Result<Box<Self::Answer>, ErrorCode>) -> Message;
 
     /// Starts work that had to wait until its records were durable, such as writing transaction markers.
     fn start_work(broker: &mut Broker, env: &mut Env<'_>, shard: ShardId, work: Self::Work);
 
-    /// Makes a request wrong if the test has planted such a [`PlantedFault`].
+    /// Alters a request if the run has injected a [`PlantedFault`] that does so.
     fn falsify_command(_: &Env<'_>, _: &mut Self::Command) {}
 
-    /// Makes a decision wrong if the test has planted such a [`PlantedFault`].
+    /// Alters a decision if the run has injected a [`PlantedFault`] that does so.
     fn falsify(_: &Env<'_>, _: &mut DecisionOf<Self>) {}
 }
 
-/// A partition and a number that is unique among all shards. If an answer arrives late, the number shows
-/// that it belongs to an earlier shard of the partition.
+/// A partition index and a number that is unique among all shards. The number reveals when a late response
+/// belongs to an earlier shard of the same partition.
 pub(crate) type ShardId = (i32, u64);
 
 /// A partition of a coordinator's topic that this broker leads.
@@ -60,7 +61,7 @@ pub(super) struct Led<C: Coordinator> {
     load_at: Option<Millis>,
     /// The log end at the first attempt to load. All records before this offset must be replicated first.
     load_up_to: Option<Offset>,
-    /// Clients that wait for an answer.
+    /// Clients that are waiting for a response.
     waiting: BTreeMap<Token, Addr>,
 }
 
@@ -81,7 +82,8 @@ impl<C: Simulated> Led<C> {
         self.load_at.or_else(|| self.shard.deadline())
     }
 
-    /// Returns the end of the records to load. `None` if the log cannot be loaded now, or is loaded already.
+    /// Returns the offset up to which to load, or `None` if the log cannot be loaded yet or is already
+    /// loaded.
     fn due_load(&mut self, env: &Env<'_>, high_watermark: Offset, log_end: Offset) -> Option<Offset> {
         if self.load_at.is_none_or(|at| at > env.now) {
             return None;
@@ -128,7 +130,7 @@ impl Broker {
         C::shards(self).get_mut(&shard.0).filter(|led| led.id == shard)
     }
 
-    /// Tells all shards of an event.
+    /// Notifies all shards of an event.
     pub(super) fn notify_all<C: Simulated>(&mut self, env: &mut Env<'_>, command: &C::Command) {
         for shard in C::shards(self).values().map(|led| led.id).collect::<Vec<_>>() {
             self.notify::<C>(env, shard, command.clone());
@@ -157,7 +159,7 @@ impl Broker {
         self.confirm_leadership::<C>(env, partition);
     }
 
-    /// Appends a barrier if reads wait for one.
+    /// Appends a barrier, whose commit proves that this broker still leads, if reads are waiting for one.
     fn confirm_leadership<C: Simulated>(&mut self, env: &mut Env<'_>, partition: i32) -> Option<()> {
         let (tp, epoch) = C::shards(self).get(&partition).map(|led| (led.tp, led.shard.epoch()))?;
         let alone = self.replicas.get(&tp).is_some_and(|replica| replica.partition.commits_alone(epoch));
@@ -176,7 +178,7 @@ impl Broker {
         }
     }
 
-    /// Sends the answers that are due, and starts the work whose records are durable.
+    /// Sends the responses that are due, and starts the work whose records are durable.
     fn go_on<C: Simulated>(&mut self, env: &mut Env<'_>, partition: i32) {
         while let Some(led) = C::shards(self).get_mut(&partition) {
             led.send_answers(env);
@@ -197,11 +199,12 @@ impl Broker {
         }
     }
 
-    /// Loads a shard and lets it lead, when its partition can be loaded. Returns the events that it kept.
+    /// Loads and activates a shard once its partition can be loaded. Returns the events that were queued
+    /// during the load.
     fn load<C: Simulated>(&mut self, env: &mut Env<'_>, index: i32) -> Option<Vec<C::Command>> {
         let (tp, epoch) = C::shards(self).get(&index).map(|led| (led.tp, led.shard.epoch()))?;
         let log = self.disk.logs.get(&tp)?;
-        // A load that cannot read the log is tried again.
+        // If the log cannot be read, the load is retried later.
         let is_readable = !env.hangs && log.damage.is_empty();
         let replica = self.replicas.get(&tp).filter(|it| is_readable && it.partition.leads() == Some(epoch));
         let readable = replica.map_or(-1, |it| it.partition.high_watermark());
@@ -228,7 +231,7 @@ impl Broker {
         }
     }
 
-    /// Appends a decision's records and sends the answers that are due.
+    /// Appends a decision's records and sends the responses that are due.
     fn carry_out<C: Simulated>(&mut self, env: &mut Env<'_>, partition: i32, mut decision: DecisionOf<C>) {
         C::falsify(env, &mut decision);
         let Some(led) = C::shards(self).get(&partition) else { return };
@@ -261,8 +264,9 @@ impl Broker {
     }
 }
 
-/// Returns the records of each batch. Runs with modern groups also split at random where the core allows it,
-/// as a broker does with large decisions.
+/// Groups `records` into batches, one for each run of records from the same transaction. Simulations with
+/// modern groups also split at random wherever the core allows it, as a real broker does with large
+/// decisions.
 fn split<'a, C: Simulated>(env: &mut Env<'_>, records: &'a [C::Record]) -> Vec<&'a [C::Record]> {
     let stay_together = |a: &C::Record, b: &C::Record| {
         let may_split = env.variant.modern_groups && !C::is_inseparable(a, b);

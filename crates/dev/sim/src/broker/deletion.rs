@@ -14,7 +14,7 @@ use crate::{
     message::Message,
 };
 
-/// The configuration that limits the size of a log.
+/// The topic config that limits the size of a log.
 pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 
 /// A DeleteRecords request that waits for followers.
@@ -46,7 +46,7 @@ impl Broker {
         }
     }
 
-    /// Answers the deletions that all active replicas have performed.
+    /// Completes the DeleteRecords requests that all live replicas have carried out.
     pub(super) fn answer_deletions(&mut self, env: &mut Env<'_>) {
         let early = env.has(PlantedFault::AnswerDeletionEarly);
         self.deletions.retain(|Deletion { client: (to, id), tp, before }| {

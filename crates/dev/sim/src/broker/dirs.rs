@@ -1,6 +1,6 @@
-//! Log dirs: the places of replicas, and moves between dirs (KIP-858).
+//! Places replicas in log directories, and moves them between directories (KIP-858).
 //!
-//! A move takes no time. A failed dir keeps its records, and works again after a restart.
+//! A move is instantaneous. A failed directory keeps its records, and works again after a restart.
 
 use ottla_types::{NodeId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
@@ -8,13 +8,14 @@ use uuid::Uuid;
 use super::Broker;
 use crate::env::Env;
 
-/// Returns the id of a broker's log dir.
+/// Returns the id of one of a broker's log directories.
 pub(super) fn log_dir(id: NodeId, dir: usize) -> Uuid {
     Uuid::from_u64_pair(dir as u64, 0xd1_0000 + u64::from(id.unsigned_abs()))
 }
 
 impl Broker {
-    /// Returns the id of a replica's log dir. A new replica gets the requested dir, or else the emptiest one.
+    /// Returns the id of a replica's log directory. A new replica is placed in the requested directory, or
+    /// else in the one with the fewest replicas.
     pub(super) fn place(&mut self, env: &Env<'_>, name: &TopicPartition, tp: TopicPartitionId) -> Uuid {
         let wanted = self.wanted_dirs.remove(name);
         let online = (0..env.variant.dirs()).filter(|dir| self.disk.failed_dir != Some(*dir));

@@ -1,7 +1,8 @@
-//! The metadata feed of a broker without the controller role: the real [`Observer`], with KRaft's messages.
+//! The metadata fetcher of a broker without the controller role. It drives the real [`Observer`] with KRaft's
+//! messages.
 //!
-//! Simulates `feed.rs` of `ottla-membership`. The local copy of the log is not kept, so each start fetches a
-//! snapshot or the whole log.
+//! Simulates `feed.rs` of `ottla-membership`. There is no local copy of the metadata log, so after every
+//! restart the broker fetches a snapshot or the whole log.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -30,7 +31,7 @@ pub(super) struct Feed {
     /// All metadata that was fetched.
     image: Image,
     end: LogEnd,
-    /// The first bytes of a snapshot.
+    /// The bytes of a partially fetched snapshot.
     unfinished: Vec<u8>,
 }
 
@@ -80,7 +81,7 @@ impl Feed {
 }
 
 impl Broker {
-    /// Sends the feed's next request, if it is due.
+    /// Sends the metadata fetcher's next request, if it is due.
     pub(super) fn fetch_metadata(&mut self, env: &mut Env<'_>) {
         let Some(Feed { observer, next_fetch, end, .. }) = &mut self.feed else { return };
         if next_fetch.take_if(|at| *at <= env.now).is_none() {
@@ -98,7 +99,7 @@ impl Broker {
         self.requests.push((asked, Purpose::Feed));
     }
 
-    /// Handles a controller's response, and takes the image if it has changed.
+    /// Handles a controller's response, and applies the image if it has changed.
     pub(super) fn feed_answered(&mut self, env: &mut Env<'_>, response: Message) {
         let Some(feed) = &mut self.feed else { return };
         let before = feed.end;

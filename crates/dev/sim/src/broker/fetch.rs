@@ -1,4 +1,4 @@
-//! Followers: the real fetcher core, one for each leader of a local replica.
+//! Follower replication. Runs one instance of the real fetcher core for each leader that this broker follows.
 //!
 //! Simulates `fetcher/task.rs` and `fetcher/manager.rs` of `ottla-replica-manager`.
 
@@ -23,19 +23,20 @@ use crate::{
 
 /// `replica.fetch.backoff.ms`.
 const BACKOFF_MS: i64 = 80;
-/// Longest time in ms until another task has appended a partition.
+/// Maximum delay in ms until a background task has appended a partition's fetched records.
 const APPEND_MS: i64 = 15;
-/// Limits in runs with later appends. The records of any partition count as a full response.
+/// The limits for runs that append in the background (`appends_later`). The records of any one partition
+/// count as a full response.
 const LIMITS: Limits = Limits { response_bytes: 1 << 20, appenders: 2, ..Limits::KAFKA };
 
-/// The fetches to one leader.
+/// The replica fetcher for one leader.
 #[derive(Debug)]
 pub(super) struct Fetcher {
     pub(super) core: Core,
     activity: Activity,
     /// The time at which the fetcher must run again.
     wake: Option<Millis>,
-    /// Partitions that other tasks append, each with the time at which they do.
+    /// Fetched partitions that background tasks will append, each with the time of its append.
     appends: Vec<(Millis, PartitionFetch, FetchedPartition)>,
 }
 
@@ -45,7 +46,7 @@ enum Activity {
     Idle,
     Fetching(Asked),
     Locating(Asked),
-    /// Until this time, logs are synced up to these offsets.
+    /// The logs are being synced up to these offsets. The sync completes at the given time.
     Syncing(Millis, Vec<(TopicPartitionId, Offset)>),
 }
 
@@ -54,7 +55,7 @@ impl Fetcher {
         self.appends.iter().map(|(due, ..)| *due).chain(self.wake).min()
     }
 
-    /// Ends the step in progress if its time is over. Otherwise returns when to look again.
+    /// Ends the current step if it is due. Otherwise returns when to check again.
     fn busy_until(&mut self, disk: &mut Disk, now: Millis) -> Option<Millis> {
         match &self.activity {
             Activity::Idle => {}
@@ -130,7 +131,7 @@ impl Broker {
         }
     }
 
-    /// Starts the next steps of the core, until one must wait. Returns when to look again.
+    /// Starts the core's next steps until one has to wait. Returns when to check again.
     fn run_steps(&mut self, env: &mut Env<'_>, leader: NodeId, fetcher: &mut Fetcher) -> Option<Millis> {
         let broker_epoch = self.epoch;
         loop {
@@ -157,7 +158,7 @@ impl Broker {
         }
     }
 
-    /// Appends the partitions that were handed over, if their time has come.
+    /// Runs the background appends that are due.
     fn run_appends(&mut self, env: &mut Env<'_>, leader: NodeId, fetcher: &mut Fetcher) {
         let now = env.now;
         for (_, sent, found) in fetcher.appends.extract_if(.., |(due, ..)| *due <= now) {
@@ -193,7 +194,8 @@ impl Broker {
         self.fetchers.insert(asked.to, fetcher);
     }
 
-    /// Passes the partitions of a response to their replicas, now or later.
+    /// Passes the partitions of a response to their replicas, either immediately or through a background
+    /// append.
     fn take_over(&mut self, env: &mut Env<'_>, fetcher: &mut Fetcher, partitions: Vec<FetchedPartition>) {
         let Fetcher { core, appends, .. } = fetcher;
         let hands_over = env.variant.appends_later && {
@@ -228,7 +230,8 @@ impl Broker {
             core.corrected(&tp, &sent, replica.partition.position(), env.now);
         } else {
             replica.on(env, log, Event::LeaderAnswered { log_start });
-            // If the log has started over, the response may no longer fit.
+            // If the event made the replica discard its log, the fetched batches may no longer follow its
+            // end.
             if replica.partition.log_end() == sent.offset {
                 replica.append_as_follower(env, log, (batches, log_start));
                 if is_newcomer && log.end() >= high_watermark {
@@ -244,7 +247,8 @@ impl Broker {
         }
     }
 
-    /// Brings a replica's log into the range of the leader's local log.
+    /// Handles an out-of-range fetch offset by bringing the replica's log into the range of the leader's
+    /// local log.
     fn locate(
         &mut self,
         env: &mut Env<'_>,

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{PlantedFault, env::Env, holding::TIMEOUT_MS, message::Message};
 
-/// Work of a shard on another thread.
+/// A shard's computation, which a real broker runs on another thread.
 pub(super) struct Running {
     pub(super) done_at: Millis,
     shard: ShardId,

@@ -1,7 +1,8 @@
-//! Compares held replicas with the bucket, and lets them lead.
+//! Activates pending leaders. These replicas have been elected, but do not serve until their logs have been
+//! compared with remote storage.
 //!
-//! Simulates `repair/resume.rs` of `ottla-tiered-manager`. The catalog of a run loses nothing, so a current
-//! catalog stands for the listing.
+//! Simulates `repair/resume.rs` of `ottla-tiered-manager`. The simulated catalog never loses a segment, so an
+//! up-to-date catalog takes the place of a bucket listing.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ use crate::{
 };
 
 impl Broker {
-    /// Releases a replica if it is held, and its downloads succeed. The catalog must be current.
+    /// Makes a pending leader the active leader, provided that the necessary downloads succeed. The catalog
+    /// must be up to date.
     pub(super) fn release(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) -> Option<()> {
         let replica = self.replicas.get_mut(&tp)?;
         let log = self.disk.logs.get_mut(&tp)?;
@@ -38,7 +40,7 @@ impl Broker {
         let own = &held.lineage;
         match plan(&held, epoch, &whole, segments.deleted_end()) {
             Step::Lead => {}
-            // The metadata of a run never goes back, so this leader is replaced already.
+            // Metadata is never rolled back in the simulation, so this leader has already been replaced.
             Step::SkipEpochs(_) => return None,
             Step::StartAt(start) => resume(env, replica, log, RemoteHead::empty_at(start), &[]),
             Step::AdvanceStart(to) => replica.advance_start(env, log, to),
@@ -71,7 +73,8 @@ impl Broker {
     }
 }
 
-/// Replaces the log, and aborts the open transactions of `head`. `remote` has its batches for the oracle.
+/// Replaces the log with one that continues after the remote prefix `head`, and aborts the transactions that
+/// are open there. `remote` contains the batches of the prefix, which the oracle needs.
 fn resume(env: &mut Env<'_>, replica: &mut Replica, log: &mut Log, head: RemoteHead, remote: &[Batch]) {
     let producers = head.producers.iter().map(|(id, _)| id).collect();
     let open: Vec<_> = head.producers.to_abort().collect();

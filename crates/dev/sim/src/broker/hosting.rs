@@ -1,4 +1,4 @@
-//! Applies each image of the metadata to the replicas and coordinators of a broker.
+//! Applies each metadata image to the replicas and coordinators of a broker.
 
 use std::sync::Arc;
 
@@ -16,16 +16,17 @@ use crate::{PlantedFault, env::Env, replica::Replica};
 
 /// `replica.lag.time.max.ms`.
 pub(crate) const LAG_MS: i64 = 800;
-/// The same in runs with cut ports. As by default, it is longer than three sessions.
+/// `replica.lag.time.max.ms` in runs that block ports (`cuts`). As with the default settings, it is longer
+/// than three broker session timeouts.
 const LONG_LAG_MS: i64 = 3_000;
 const MIN_ISR: &str = "min.insync.replicas";
-/// The configuration that allows unclean leader elections.
+/// The config that allows unclean leader elections.
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
-/// The configuration that keeps new replicas away from a broker. Its only value here is `*`.
+/// The config that keeps new replicas off a broker. The simulation only sets it to `*`.
 pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
 
 impl Broker {
-    /// Takes new metadata from the feed, or from the controller of this process.
+    /// Handles a new image from the metadata fetcher, or from the controller in the same process.
     pub(super) fn on_metadata(&mut self, env: &mut Env<'_>, image: Arc<Image>) {
         // Delayed images can overtake each other.
         if image.position.offset <= self.image.position.offset {
@@ -36,7 +37,7 @@ impl Broker {
         // An image without the current registration still has the assignments of this broker's previous run.
         let registered = own.is_some_and(|broker| broker.incarnation_id == self.incarnation);
         if registered && env.hangs {
-            // The replicas get the changes when the disk answers again.
+            // The changes are applied to the replicas when the disk responds again.
             self.image = image;
             self.unreported.extend(self.replicas.keys());
         } else if registered || env.has(PlantedFault::LeadBeforeRegistration) {
@@ -92,7 +93,8 @@ impl Broker {
         }
     }
 
-    /// Removes the logs that the image does not place here. No run uses a stray again, so none is kept.
+    /// Removes the logs that the image does not assign to this broker. The simulation never reuses a stray
+    /// log, so none is kept.
     fn remove_replicas(&mut self, env: &mut Env<'_>, before: &Image) {
         for tp in self.disk.dirs.keys().copied().collect::<Vec<_>>() {
             let stays = match Removal::of(self.id, tp, before.topic_by_id(tp.topic), &self.image) {
@@ -181,12 +183,12 @@ pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
     let set = own.or_else(|| default.get(MIN_ISR));
     let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
     let mirror = TopicMirror::of(image.topic_config(topic)).map(|mirror| mirror.state);
-    // The mirrored topics of a run never grow, so the switch covers all their partitions.
+    // Mirror topics never get new partitions in the simulation, so a cutover covers all their partitions.
     let switch = finished_switch(image.topic_config(topic));
     Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror, switch }
 }
 
-/// Returns the [`rules`] of a topic, with the lag that this run allows.
+/// Returns the [`rules`] of a topic, with this run's `replica.lag.time.max.ms`.
 pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> Rules {
     let mut rules = rules(image, topic);
     if env.has(PlantedFault::SkipStopMarkers) || env.has(PlantedFault::KeepCopiedProducers) {

@@ -1,4 +1,4 @@
-//! AlterPartition: leaders propose in-sync sets to the active controller and apply its answers.
+//! AlterPartition: leaders propose ISR changes to the active controller and apply its responses.
 
 use ottla_controller_core::{Answer, Command};
 use ottla_replica_core::{
@@ -35,7 +35,7 @@ impl Broker {
         self.ask_controller(env, Command::AlterPartition(request), Purpose::Proposals(asked));
     }
 
-    /// Passes the controller's answers to the leaders. While the disk hangs, the answers wait.
+    /// Passes the controller's response to the leaders. While the disk hangs, the response is deferred.
     pub(super) fn proposals_answered(&mut self, env: &mut Env<'_>, asked: Proposals, response: Message) {
         if let (Some(hang), Message::Answer { answer: Ok(_), .. }) = (&mut self.hang, &response) {
             return hang.answers.push((asked, response));

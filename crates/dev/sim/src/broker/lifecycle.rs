@@ -47,7 +47,7 @@ impl Broker {
         self.ask_controller(env, command, Purpose::Lifecycle(env.now));
     }
 
-    /// Returns a heartbeat with the reports about all logs that have no leader.
+    /// Returns a heartbeat that reports the state of the local log of every leaderless partition.
     fn heartbeat(&self, env: &mut Env<'_>) -> BrokerHeartbeatRequest {
         let mut heartbeat = BrokerHeartbeatRequest::default()
             .with_broker_id(BrokerId(self.id))
@@ -105,8 +105,8 @@ impl Broker {
                 match ErrorCode(answer.error_code) {
                     ErrorCode::NONE if !self.is_leaving || !answer.should_shut_down => {}
                     ErrorCode::NONE => env.note(Note::Stopped),
-                    // A late registration of an earlier process has replaced this one. An operator restarts
-                    // it.
+                    // A delayed registration from an earlier process has replaced this one's, so an operator
+                    // restarts the broker.
                     ErrorCode::STALE_BROKER_EPOCH => env.note(Note::Stopped),
                     code => env.trace_line(|| format!("heartbeat refused: {}", code.name())),
                 }

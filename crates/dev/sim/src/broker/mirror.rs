@@ -1,4 +1,4 @@
-//! A broker's part of a mirror, and its answers to the mirror of the other cluster.
+//! A broker's share of the work of a mirror, and its responses to the mirror in the other cluster.
 //!
 //! Simulates `link.rs` and `topics.rs` of `ottla-mirror-manager`.
 
@@ -31,18 +31,18 @@ use crate::{
     mirroring::{MIRROR, OUTSIDE, Reply, Request, TOPICS, alteration, merged, query},
 };
 
-/// Pause before a step is repeated, in milliseconds.
+/// Backoff before a step is retried, in milliseconds.
 const RETRY_MS: i64 = 100;
-/// Longest wait for the answers to a query, in milliseconds. A later answer is missing.
+/// Timeout for the responses to a query, in milliseconds. A later response counts as missing.
 const QUERY_MS: i64 = 800;
 
 /// The state that the tasks of the mirror share.
 #[derive(Default)]
 pub(super) struct Link {
     is_started: bool,
-    /// The source's last metadata.
+    /// The latest metadata of the source cluster.
     view: Option<Arc<Image>>,
-    /// The copies that this broker leads. Each has a task.
+    /// The mirrored partitions that this broker leads. Each has its own task.
     led: BTreeMap<TopicPartitionId, Progress>,
     /// True while a task copies offsets.
     copies_offsets: bool,
@@ -88,7 +88,7 @@ impl Broker {
         env.send(to, Message::MirrorAnswer { id, reply });
     }
 
-    /// Returns a report with the topics, and with the partitions that this broker leads.
+    /// Returns a report on all mirror topics, with the status of the partitions that this broker leads.
     fn mirror_logs(&self, env: &Env<'_>) -> Status {
         let mut status = Status::default();
         for copy in MirroredTopic::all(&self.image, MIRROR) {
@@ -128,7 +128,8 @@ impl Broker {
 }
 
 impl Port {
-    /// Gets a block from the controller. Both clusters count from 0, so their first ids collide.
+    /// Gets a block of producer ids from the controller. Both clusters count from 0, so their first ids
+    /// collide.
     async fn allocate_producer_ids(self) {
         let (id, epoch, ids) = self.with(|it, _| (it.id, it.epoch, it.producer_ids.clone())).await;
         let request =
@@ -167,7 +168,7 @@ impl Port {
         self.with(|broker, env| broker.mirror_logs(env)).await
     }
 
-    /// Returns the joined answers of this broker and of the other running ones.
+    /// Queries all live brokers, including this one, and merges their responses.
     async fn ask_brokers(&self, action: &Action) -> Status {
         let own = self.with(|broker, _| broker.id).await;
         for to in self.image().await.alive_brokers().map(|it| it.id).filter(|id| *id != own).chain([own]) {
@@ -176,7 +177,8 @@ impl Port {
         merged(Status::default(), self.wait(QUERY_MS).await)
     }
 
-    /// Asks any broker of the source for its metadata. The ports in `bootstrap.servers` are the brokers' ids.
+    /// Fetches the source cluster's metadata from one of its brokers. The ports in `bootstrap.servers` are
+    /// the brokers' ids.
     async fn refresh(&self) -> Option<Arc<Image>> {
         let mirror = Mirror::find(&*self.image().await, MIRROR).expect("one version")?;
         let servers = mirror.values["bootstrap.servers"].split([',', ':']);
@@ -193,7 +195,7 @@ impl Port {
         None
     }
 
-    /// Creates the copies, and makes starting topics into copies.
+    /// Creates the missing mirror topics, and starts mirroring the topics that are in the `Starting` state.
     async fn copy_topics(&self) -> Option<Status> {
         let view = self.refresh().await?;
         let image = self.image().await;

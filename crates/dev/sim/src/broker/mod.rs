@@ -67,7 +67,8 @@ pub(crate) type Client = (Addr, u64);
 #[derive(Default)]
 pub(crate) struct Broker {
     pub(crate) id: NodeId,
-    /// The node's disk during an event. Between events the node has it, because it outlasts the process.
+    /// The node's disk, which the broker holds only while it handles an event. Between events the node owns
+    /// it, because the disk outlives the process.
     disk: Disk,
     pub(crate) incarnation: Uuid,
     /// True while this broker waits for the controller's permission to exit.
@@ -75,7 +76,7 @@ pub(crate) struct Broker {
     /// The broker epoch that the controller assigned. -1 before that.
     pub(crate) epoch: i64,
     previous_epoch: i64,
-    /// True if the last process on this disk did not stop cleanly.
+    /// True if the last process on this disk did not shut down cleanly.
     has_crashed: bool,
     /// All nodes with a controller.
     controllers: Vec<NodeId>,
@@ -85,11 +86,11 @@ pub(crate) struct Broker {
     /// Time of the next registration or heartbeat. `None` while one is outstanding.
     next_heartbeat: Option<Millis>,
     standing: standing::OwnStanding,
-    /// Time of the next tick of the standing. `None` in runs without its rules.
+    /// Time of the next connectivity check. `None` in runs that do not simulate these checks.
     next_tick: Option<Millis>,
     /// `None` if this process is also a controller, which passes on its metadata.
     feed: Option<feed::Feed>,
-    /// This broker's epoch in the latest metadata, perhaps that of an earlier run.
+    /// This broker's epoch in the latest metadata, which may be the epoch of an earlier process.
     last_epoch: i64,
     /// The metadata that this broker acts on. Empty before it is registered.
     pub(crate) image: Arc<Image>,
@@ -115,11 +116,11 @@ pub(crate) struct Broker {
     state_store: share_states::StateStore,
     queues: BTreeMap<TopicPartitionId, queues::Queue>,
     hang: Option<withdrawal::Hang>,
-    /// The requested log dirs of replicas that do not exist yet.
+    /// The log directories that were requested for replicas that do not exist yet.
     wanted_dirs: BTreeMap<TopicPartition, usize>,
-    /// Replicas whose dirs the controller may not know.
+    /// Replicas whose log directories the controller may not know.
     unreported: BTreeSet<TopicPartitionId>,
-    /// The replicas that withdraw because of a loss.
+    /// Replicas that mark themselves ineligible because they have lost synced records.
     broken: BTreeSet<TopicPartitionId>,
     /// Earliest time of the next AssignReplicasToDirs. `None` while one is outstanding.
     next_dirs: Option<Millis>,
@@ -131,7 +132,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// Starts a process on its disk.
+    /// Starts a broker process on the node's disk.
     pub(crate) fn start(env: &mut Env<'_>, disk: &mut Disk, controllers: &[NodeId]) -> Self {
         let random = env.with_ctx(|ctx| ctx.random_u128());
         let has_crashed = disk.clean.is_none();
@@ -230,7 +231,7 @@ impl Broker {
             },
             Message::Metadata { id } => env.send(from, Message::MetadataIs { id, image: self.image.clone() }),
             Message::MetadataIs { image, .. } if from < OUTSIDE => self.probe_answered(from, &image),
-            // A broker listens only when it has its metadata.
+            // A broker does not accept requests until it has its metadata.
             Message::Describe { id } if self.image.position.offset >= 0 => {
                 let described = Described::new(env, &self.disk, self.image.configs.broker(self.id));
                 env.send(from, Message::Described { id, described });
@@ -263,8 +264,8 @@ impl Broker {
         self.shards_on_time::<ShareStates>(env);
     }
 
-    /// Stores the high watermarks, and scrubs. Less often, syncs rolled segments and stores the recovery
-    /// points.
+    /// Checkpoints the high watermarks and scrubs the logs. At random, it also syncs the rolled segments and
+    /// checkpoints the recovery points.
     fn checkpoint(&mut self, env: &mut Env<'_>) {
         let flushes = env.rng.permille(200);
         let stores = env.rng.permille(300);
@@ -280,7 +281,7 @@ impl Broker {
         }
     }
 
-    /// Sends acknowledgements, answers waiting fetches and sends new requests, after every event.
+    /// Runs after every event to send acknowledgements, complete delayed fetches and send new requests.
     fn follow_up(&mut self, env: &mut Env<'_>) {
         while let Some((asked, _)) = self.requests.iter().find(|(asked, _)| asked.deadline <= env.now) {
             self.end_request(env, asked.id, Message::Disconnected);
@@ -339,7 +340,7 @@ impl Broker {
     }
 
     fn each_replica(&mut self) -> impl Iterator<Item = (&mut Replica, &mut Log)> {
-        // Both maps have the same order.
+        // Both maps are sorted by the same key.
         let mut logs = self.disk.logs.iter_mut().peekable();
         self.replicas.iter_mut().filter_map(move |(tp, replica)| {
             while logs.next_if(|it| it.0 < tp).is_some() {}

@@ -43,7 +43,7 @@ pub(super) struct Queue {
     core: Option<SharePartition>,
     /// Requests that wait for the next write.
     unwritten: Vec<Unconfirmed>,
-    /// Requests that wait for the write that is on its way.
+    /// Requests that wait for the write in flight.
     writing: Vec<Unconfirmed>,
     letters: Option<writes::Letters>,
 }
@@ -71,7 +71,7 @@ fn history(env: &Env<'_>, partition: &Partition) -> LogHistory {
 }
 
 impl Broker {
-    /// Serves ShareFetch and ShareAcknowledge. The first request begins to load the share partition.
+    /// Serves ShareFetch and ShareAcknowledge. The first request starts loading the share partition.
     pub(super) fn serve_share(&mut self, env: &mut Env<'_>, client: Client, request: ShareRequest) {
         let ShareRequest { member, tp, action } = request;
         let leader = self.replicas.get(&tp).and_then(|it| Some((it, it.partition.leads()?)));
@@ -128,7 +128,8 @@ impl Broker {
         Some(())
     }
 
-    /// Drops the queues of lost partitions, and starts the work of the others.
+    /// Drops the share partitions that this broker no longer leads, and starts the pending work of the
+    /// others.
     pub(super) fn run_queues(&mut self, env: &mut Env<'_>) {
         self.queues.retain(|tp, queue| {
             let leader = self.replicas.get(tp).and_then(|it| Some((it.partition.leads()?, &it.partition)));
@@ -145,7 +146,7 @@ impl Broker {
         });
     }
 
-    /// Handles the end of a read or write of the queue with this id.
+    /// Handles the result of a state read or write for the share partition with this id.
     pub(super) fn queue_answered(&mut self, env: &mut Env<'_>, id: u64, result: StateResult) {
         let Some((&tp, queue)) = self.queues.iter_mut().find(|(_, queue)| queue.id == id) else { return };
         let stays = match (result, self.replicas.get(&tp)) {

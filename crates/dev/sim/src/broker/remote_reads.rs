@@ -1,4 +1,4 @@
-//! Reads from the bucket: records for consumers, and the head of a log for followers.
+//! Reads from remote storage: records for consumers, and the state of a log's remote prefix for followers.
 //!
 //! Simulates `reader.rs` of `ottla-tiered-manager`, without a cache.
 
@@ -18,8 +18,8 @@ use crate::{
 };
 
 impl Broker {
-    /// Adds the batches to a consumer's response, if `from` is before the local log. Adds nothing while the
-    /// download runs.
+    /// Adds remote batches to a consumer's response if `from` is before the local log start. Adds nothing
+    /// while the simulated download is still in progress.
     pub(super) fn read_remote(
         &self,
         env: &mut Env<'_>,
@@ -38,7 +38,7 @@ impl Broker {
         if reader == Reader::Committed {
             response.aborted = aborted(env, segments, partition, from..bound)?;
         }
-        // The log of an unclean leader can have gaps, and so can its copies.
+        // The log of a leader from an unclean election can have gaps, and so can its remote segments.
         while from < lineage.local_start {
             let Some(found) = find(env, segments, &lineage, from) else {
                 env.note(Note::Tiers { tp, event: TierEvent::Missing(from) });
@@ -62,7 +62,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Replaces the known corrupt batches that the bucket has, too.
+    /// Repairs the known corrupt batches that also exist in remote storage.
     pub(super) fn repair_from_bucket(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) -> Option<()> {
         let segments = self.tiers.segments(tp)?;
         let mut lineage = self.replicas.get(&tp)?.partition.lineage();
@@ -76,7 +76,8 @@ impl Broker {
         Some(())
     }
 
-    /// Lets a follower continue at its leader's local start. `None` if the head cannot be read yet.
+    /// Makes a follower continue at its leader's local log start. Returns `None` if the state of the remote
+    /// prefix cannot be read yet.
     pub(super) fn start_from_bucket(
         &mut self,
         env: &mut Env<'_>,
@@ -105,7 +106,8 @@ fn find(env: &Env<'_>, segments: &Segments, lineage: &Lineage, offset: Offset) -
     Some(Found { offsets: offset..segment.offsets.end, segment })
 }
 
-/// Returns the aborted transactions that end in or after `offsets`. Later segments have their markers.
+/// Returns the aborted transactions that end in or after `offsets`. This reads later segments too, because
+/// they contain the abort markers.
 fn aborted(
     env: &mut Env<'_>,
     segments: &Segments,

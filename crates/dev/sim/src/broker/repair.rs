@@ -1,4 +1,4 @@
-//! Repairs damaged replicas with the real [`Repair`]. Repairs have no timers: they advance after each event.
+//! Repairs corrupt replicas with the real [`Repair`]. Repairs have no timers, but advance after each event.
 //!
 //! Simulates `corruption/repair.rs` and `corruption/repair/sources.rs` of `ottla-replica-manager`.
 
@@ -30,9 +30,10 @@ pub(super) struct Case {
 }
 
 enum Job {
-    /// Has the results by the last offset of each batch. The last entry of `untried` is being fetched.
+    /// Fetches intact copies of the corrupt batches. `results` is keyed by the last offset of each batch, and
+    /// the last entry of `untried` is the one being fetched.
     Copy { results: BTreeMap<Offset, Copied>, untried: Vec<(NodeId, Offset)> },
-    /// Reads the source's log.
+    /// Reads the source's log to check that it is intact.
     Read { source: NodeId, read: SourceRead },
 }
 
@@ -41,14 +42,14 @@ impl Case {
         self.repair.withdraws() && !env.has(PlantedFault::StartOverInSync)
     }
 
-    /// Takes the response to this repair's Fetch. Ignores other responses.
+    /// Stores the response if it belongs to this repair's Fetch, and ignores it otherwise.
     pub(super) fn fetched(&mut self, id: u64, partitions: &[FetchedPartition]) {
         if self.job.as_ref().is_some_and(|(_, asked)| asked.id == id) {
             self.response = partitions.first().cloned();
         }
     }
 
-    /// Goes on with the job after a response or a timeout.
+    /// Continues the job after a response or a timeout.
     fn resume(&mut self, env: &mut Env<'_>, replica: &Replica, log: &mut Log) {
         let is_due = |(_, asked): &mut (Job, Asked)| self.response.is_some() || asked.deadline <= env.now;
         let Some((mut job, _)) = self.job.take_if(is_due) else { return };
@@ -101,8 +102,8 @@ impl Case {
 }
 
 impl Broker {
-    /// Ends some of the scrubs that reassignments wait for, like `scrub/reassignments.rs` of
-    /// `ottla-replica-manager`.
+    /// Completes, at random, some of the scrubs that reassignments are waiting for. Simulates
+    /// `scrub/reassignments.rs` of `ottla-replica-manager`.
     pub(super) fn run_scrubs(&mut self, env: &mut Env<'_>) {
         for (replica, log) in self.each_replica() {
             let Some(leader_epoch) = replica.partition.awaited_scrub() else { continue };
@@ -116,7 +117,7 @@ impl Broker {
         }
     }
 
-    /// Opens a case for each replica with known damage, and advances all cases.
+    /// Starts a repair for each replica with known corruption, and advances all repairs.
     pub(super) fn run_repairs(&mut self, env: &mut Env<'_>) {
         for (tp, _) in self.disk.logs.iter().filter(|(_, log)| log.found_damage().next().is_some()) {
             self.repairs.entry(*tp).or_default();
@@ -139,7 +140,8 @@ impl Broker {
         let replica = self.replicas.get(&tp)?;
         let withdrew = case.repair.withdraws();
         case.resume(env, replica, log);
-        // The oracle reads the disk after the event, so the log must still have the records of this note.
+        // If this event has moved the high watermark, the repair waits. The oracle checks that move against
+        // the disk after the event, so the log must still contain the records.
         let has_advanced =
             |note: &Note| matches!(note, Note::HighWatermark { tp: moved, .. } if *moved == tp);
         if case.job.is_some() || env.notes.iter().any(has_advanced) {
@@ -157,7 +159,7 @@ impl Broker {
             Step::Wait(_) => {}
             Step::Copy => {
                 let sources = sources(self.id, partition, &self.image);
-                // The bucket is the last resort.
+                // Remote storage is the last resort.
                 if case.repair.has_failed() {
                     self.repair_from_bucket(env, tp);
                 }
@@ -188,7 +190,7 @@ fn candidate<'a>(log: &Log, found: &'a FetchedPartition) -> Option<&'a Batch> {
     first.filter(|it| is_candidate(log.epochs(), it.facts.last_offset, it.leader_epoch, found.high_watermark))
 }
 
-/// Returns the job that asks each source in turn for each damaged batch.
+/// Returns a job that requests each corrupt batch from each source in turn.
 fn copy_job(sources: &[NodeId], log: &Log) -> Job {
     let others = |last| sources.iter().rev().map(move |node| (*node, last));
     let results = log.found_damage().map(|last| (last, Copied::NoCopy)).collect();

@@ -1,4 +1,5 @@
-//! Outstanding requests. Each ends once: with its response, at its timeout, or with its connection.
+//! Outstanding requests. Each completes exactly once: when its response arrives, when it times out, or when
+//! its connection breaks.
 
 use ottla_controller_core::{Answer, Command};
 use ottla_replica_core::requests::{Proposals, ReplicaDirs};
@@ -13,7 +14,7 @@ use crate::{
 
 /// Longest time to wait for a response.
 pub(crate) const REQUEST_TIMEOUT_MS: i64 = 500;
-/// Pause before a failed request to a controller is repeated, in milliseconds.
+/// Backoff before a failed request to a controller is retried, in milliseconds.
 pub(super) const RETRY_MS: i64 = 50;
 
 /// An outstanding request.
@@ -50,11 +51,11 @@ impl Broker {
         self.requests.push((asked, purpose));
     }
 
-    /// Ends the wait for responses over a broken connection.
+    /// Fails the outstanding requests on a broken connection.
     ///
-    /// Markers below `transaction.version` 2 are the exception. A leader would take a late marker for the
-    /// marker of the next transaction. So the broker repeats a marker only when the first one can no longer
-    /// arrive (KIP-1228).
+    /// Markers below `transaction.version` 2 are the exception, because a leader would mistake a delayed
+    /// marker for the marker of the next transaction (KIP-1228). The broker therefore retries such a marker
+    /// only after the timeout, when the first one can no longer arrive.
     pub(super) fn disconnected(&mut self, now: Millis, from: Addr) {
         for (asked, purpose) in self.requests.iter_mut().filter(|(asked, _)| asked.to == from) {
             if !matches!(purpose, Purpose::Markers(all) if all.iter().any(|it| it.markers.client_version < 2))
@@ -64,7 +65,7 @@ impl Broker {
         }
     }
 
-    /// Ends a request. [`Message::Disconnected`] stands for a missing response.
+    /// Completes a request. [`Message::Disconnected`] means that no response arrived.
     pub(super) fn end_request(&mut self, env: &mut Env<'_>, id: u64, response: Message) {
         let Some(at) = self.requests.iter().position(|(asked, _)| asked.id == id) else { return };
         let (asked, purpose) = self.requests.remove(at);
@@ -79,8 +80,8 @@ impl Broker {
         }
     }
 
-    /// Returns a controller's answer. Without one, chooses the next controller to ask: the leader if it is
-    /// known, else a random one.
+    /// Extracts the controller's response. If there is none, chooses the controller for the next request: the
+    /// leader if it is known, or else a random one.
     pub(super) fn answer_in(&mut self, env: &mut Env<'_>, response: Message) -> Option<Answer> {
         self.hint = match response {
             Message::Answer { answer: Ok(answer), .. } => return Some(*answer),

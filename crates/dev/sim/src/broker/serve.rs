@@ -1,4 +1,4 @@
-//! Requests that brokers serve: Produce, and Fetch with long polls.
+//! Serves Produce and Fetch requests, including long polling.
 
 use ottla_replica_core::{View, refused::Stream};
 use ottla_storage_core::Origin;
@@ -20,7 +20,8 @@ pub(super) struct Parked {
     to: Addr,
     id: u64,
     reader: Reader,
-    /// A follower's session. A late request of its earlier process can replace that during the wait.
+    /// The id of the follower's fetch session. It is stored here because a delayed request from the
+    /// follower's previous process can replace the session while this fetch waits.
     session: i32,
     partitions: Vec<FetchPartition>,
     pub(super) deadline: Millis,
@@ -64,7 +65,8 @@ impl Broker {
         reader: Reader,
         partitions: Vec<FetchPartition>,
     ) {
-        // A mirror has one request for each partition.
+        // A new fetch replaces the client's waiting one, except for a mirror, which sends one request per
+        // partition.
         self.parked.retain(|parked| to > OUTSIDE || parked.to != to || parked.reader != reader);
         let session = self.sessions.get(&to).map_or(0, |session| session.id);
         let deadline = env.now.plus(MAX_WAIT_MS);
@@ -81,8 +83,8 @@ impl Broker {
         }
     }
 
-    /// Answers a fetch if there are new records, or if it has waited long enough. The first attempt always
-    /// reads, because the read reports the follower's position.
+    /// Responds to a fetch if there are new records or it has waited long enough. The first attempt always
+    /// reads, because the read is what reports the follower's position to the leader.
     fn try_fetch(&mut self, env: &mut Env<'_>, fetch: Parked) {
         let Parked { to, id, reader, deadline, .. } = fetch;
         let partitions: Vec<_> = fetch.partitions.iter().map(|asked| self.read(env, reader, asked)).collect();

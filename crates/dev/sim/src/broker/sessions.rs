@@ -1,6 +1,7 @@
-//! Requests of followers to a leader: Fetch in a session (KIP-227), and ListOffsets.
+//! Serves the requests of followers: Fetch with sessions (KIP-227), and ListOffsets.
 //!
-//! The sessions simulate `fetch_session.rs` of `ottla-router`. A response always has all partitions.
+//! The sessions simulate `fetch_session.rs` of `ottla-router`, except that a response always contains all
+//! partitions.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +70,7 @@ impl Broker {
         self.serve_fetch(env, (broker, id), reader, partitions);
     }
 
-    /// Answers with the start and end of the logs that this broker leads.
+    /// Responds with the start and end offsets of the requested logs that this broker leads.
     pub(super) fn serve_ranges(
         &self,
         env: &mut Env<'_>,
@@ -84,7 +85,7 @@ impl Broker {
         env.send(to, Message::Located { id, ranges: ranges.collect(), local_starts });
     }
 
-    /// Returns the local start of a log that has remote records.
+    /// Returns the local log start offset, if the log has remote records before it.
     fn local_start(&self, tp: TopicPartitionId) -> Option<LocalStart> {
         let partition = &self.replicas.get(&tp)?.partition;
         let offset = Some(partition.local_start()).filter(|offset| *offset > partition.log_start())?;

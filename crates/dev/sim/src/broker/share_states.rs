@@ -25,17 +25,17 @@ use crate::{env::Env, message::Message};
 
 /// Longest wait for a share coordinator's response, in milliseconds. The request may still arrive later.
 const PATIENCE_MS: i64 = 150;
-/// Pause before a refused request is repeated, in milliseconds.
+/// Backoff before a rejected request is retried, in milliseconds.
 const RETRY_MS: i64 = 30;
 /// Maximum number of attempts. The request then fails with `COORDINATOR_NOT_AVAILABLE`.
 const ATTEMPTS: u8 = 3;
 
-/// The answer of a share coordinator. Only a read has a state.
+/// A share coordinator's response. Only a read returns a state.
 pub(super) type StateResult = Result<Option<StoredState>, ErrorCode>;
 
 /// A request to a share coordinator.
 struct Request {
-    /// The id of the queue or job that waits for the answer.
+    /// The id of the share partition or job that waits for the response.
     owner: u64,
     key: ShareKey,
     command: Command,
@@ -43,7 +43,7 @@ struct Request {
     deadline: Millis,
 }
 
-/// Work of a group coordinator at the share coordinators.
+/// State changes that a group coordinator has requested from the share coordinators.
 struct Job {
     shard: ShardId,
     work: StateWork,
@@ -55,7 +55,7 @@ struct Job {
 pub(super) struct StateStore {
     requests: BTreeMap<u64, Request>,
     jobs: BTreeMap<u64, Job>,
-    /// Share partitions without state, by the id of the request to their group.
+    /// Share partitions that have no stored state, keyed by the id of the request that describes their group.
     missing: BTreeMap<u64, ShareKey>,
 }
 
@@ -64,12 +64,13 @@ impl StateStore {
         self.requests.values().map(|request| request.deadline).min()
     }
 
-    /// Plans a request. [`Broker::ask_share_coordinators`] sends it.
+    /// Queues a request, which [`Broker::ask_share_coordinators`] then sends.
     pub(super) fn ask(&mut self, env: &mut Env<'_>, owner: u64, key: ShareKey, command: Command) {
         self.requests.insert(env.id(), Request { owner, key, command, attempts: 0, deadline: env.now });
     }
 
-    /// Asks the group whether a member has a partition that has no state.
+    /// Describes the group to find out whether a share partition without stored state is assigned to a
+    /// member.
     pub(super) fn ask_group(&mut self, env: &mut Env<'_>, image: &Image, key: ShareKey) {
         let Some((tp, to)) = image.coordinator_of(OFFSETS_TOPIC, &key.group) else { return };
         let command = Box::new(DescribeShareGroup(key.group.clone()).command());
@@ -119,7 +120,7 @@ impl Simulated for ShareStates {
 }
 
 impl Broker {
-    /// Sends new requests, repeats those without an answer, and reports finished jobs to their groups.
+    /// Sends new requests, retries those that got no response, and reports finished jobs to their groups.
     pub(super) fn ask_share_coordinators(&mut self, env: &mut Env<'_>) {
         let now = env.now;
         let due: Vec<_> = self.state_store.requests.extract_if(.., |_, it| it.deadline <= now).collect();

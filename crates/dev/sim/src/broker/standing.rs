@@ -1,4 +1,7 @@
-//! Drives the real [`Standing`], like `standing.rs` of `ottla-membership`. A probe asks for the whole image.
+//! Tracks a broker's connectivity with the real [`Standing`], so that an isolated broker fences itself.
+//!
+//! Simulates `standing.rs` of `ottla-membership`. To probe another broker, it requests that broker's whole
+//! metadata image.
 
 use ottla_metadata::Image;
 use ottla_replica_core::standing::{Standing, StandingSettings, is_left_out};
@@ -25,17 +28,17 @@ impl Default for OwnStanding {
 }
 
 impl Broker {
-    /// True if this broker may run the balancer.
+    /// True if this broker's session with the controller is valid, which it must be to run the balancer.
     pub(crate) fn has_session(&self, now: Millis) -> bool {
         self.standing.0.has_session(now, self.image.position.offset)
     }
 
-    /// True if this broker serves no client.
+    /// True if this broker has fenced itself, and therefore serves no clients.
     pub(crate) fn is_aside(&self) -> bool {
         self.standing.0.aside().is_some()
     }
 
-    /// Tells the standing the voters that the controller of the same node knows.
+    /// Passes the voters that this node's own controller knows to the connectivity tracker.
     pub(crate) fn learn_voters(&mut self, controller: &Controller) {
         if self.standing.0.is_in_doubt() {
             self.standing.0.set_voters(self.id, &controller.voters());

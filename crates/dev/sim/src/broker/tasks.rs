@@ -1,6 +1,7 @@
-//! Work of a broker that waits many times, written as `async` functions.
+//! A minimal executor, which allows broker work that waits many times to be written as `async` functions.
 //!
-//! The broker polls its tasks in a fixed order after each event. So tasks pause and die with their process.
+//! The broker polls its tasks in a fixed order after each event, so the tasks pause and die together with its
+//! process.
 
 use std::{
     cell::{Cell, RefCell},
@@ -26,11 +27,11 @@ type Call = Box<dyn FnOnce(&mut Broker, &mut Env<'_>)>;
 struct Shared {
     call: Option<Call>,
     awaited: Awaited,
-    /// The task goes on at this time, also without its responses.
+    /// The task resumes at this time, even if responses are still missing.
     deadline: Millis,
 }
 
-/// A task's access to its broker.
+/// The handle through which a task accesses its broker.
 #[derive(Clone, Default)]
 pub(super) struct Port(Rc<RefCell<Shared>>);
 
@@ -50,12 +51,12 @@ impl Task {
         self.port.0.borrow().deadline
     }
 
-    /// True if the message is a response to this task.
+    /// Stores the message and returns true if it is a response that this task waits for.
     pub(super) fn offer(&self, from: Addr, message: &Message) -> bool {
         self.port.0.borrow_mut().awaited.offer(from, message)
     }
 
-    /// Runs until the task must wait. False if it has ended.
+    /// Runs the task until it has to wait. Returns false if it has finished.
     fn run(&mut self, broker: &mut Broker, env: &mut Env<'_>) -> bool {
         if self.deadline() > env.now && !self.port.0.borrow().awaited.is_complete() {
             return true;
@@ -82,7 +83,7 @@ async fn suspend() {
 }
 
 impl Port {
-    /// Runs `work` on the broker, within the present event.
+    /// Runs `work` on the broker, within the current event.
     pub(super) async fn with<R: 'static>(
         &self,
         work: impl FnOnce(&mut Broker, &mut Env<'_>) -> R + 'static,
@@ -106,7 +107,7 @@ impl Port {
         self.with(move |_, env| env.send(to, message)).await;
     }
 
-    /// Waits for all responses, but at most `ms`. Without a request, it sleeps for that time.
+    /// Waits at most `ms` for all outstanding responses. If there are none, it sleeps for that time.
     pub(super) async fn wait(&self, ms: i64) -> Vec<Message> {
         let deadline = self.with(move |_, env| env.now.plus(ms)).await;
         self.0.borrow_mut().deadline = deadline;

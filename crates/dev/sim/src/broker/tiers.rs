@@ -1,7 +1,9 @@
-//! Tiered storage with the real rules: leaders copy, expire and sweep, and all replicas offload.
+//! Tiered storage with the real rules: leaders upload segments, expire them and clean up failed uploads, and
+//! all replicas offload their local segments.
 //!
 //! Simulates the driver of `ottla-tiered-manager`, and the local retention of `ottla-replica-manager`. The
-//! work has no timers: it advances after each event. A job goes on after its broker has lost the leadership.
+//! work has no timers, but advances after each event. A job continues even after its broker has lost
+//! leadership.
 
 mod sweep;
 
@@ -45,7 +47,8 @@ pub(super) struct Tiers {
 struct Job {
     requests: VecDeque<Request>,
     reply: Option<Reply>,
-    /// Number of records at the end of the job. The next job waits until the catalog has them.
+    /// The number of remote log metadata records when the job finished. The next job waits until the catalog
+    /// has applied that many.
     written: Option<usize>,
 }
 
@@ -54,7 +57,7 @@ impl Job {
         Self { requests: requests.into(), ..Self::default() }
     }
 
-    /// Sends the next request if the last one has ended. False if the job is over.
+    /// Sends the next request if the previous one has completed. Returns false once the job is finished.
     fn advance(&mut self, env: &mut Env<'_>, read: usize) -> bool {
         match self.reply {
             Some(reply) if reply.at > env.remote.now => return true,
@@ -75,7 +78,8 @@ impl Tiers {
         self.read.map(|_| self.catalog.of(tp))
     }
 
-    /// Applies new records to the catalog. Sometimes it then lags for longer than the grace time.
+    /// Applies new records to the catalog. Occasionally the next read is delayed, so that the catalog lags
+    /// for longer than the grace period.
     fn follow_records(&mut self, env: &mut Env<'_>) {
         if *self.next_read.get_or_insert_with(|| env.now.plus(env.rng.between(0, 300))) > env.now {
             return;
@@ -96,7 +100,8 @@ impl Tiers {
 }
 
 impl Broker {
-    /// Advances the catalog and the jobs. Less often, decides about the segments of each tiered replica.
+    /// Advances the catalog and the running jobs. At longer intervals, it also plans the uploads, offloads
+    /// and deletions of each tiered replica.
     pub(super) fn run_tiers(&mut self, env: &mut Env<'_>) {
         self.tiers.follow_records(env);
         if !env.hangs && self.tiers.read == Some(env.remote.records.len()) {
@@ -144,7 +149,8 @@ impl Broker {
     }
 }
 
-/// Deletes the local segments that are copied and synced. `local.retention.bytes` changes all the time.
+/// Deletes local segments that have been uploaded and synced. `local.retention.bytes` is drawn at random on
+/// every call.
 fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &mut Log) {
     if env.rng.permille(300) {
         log.sync_rolled();
@@ -172,7 +178,7 @@ fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &
     }
 }
 
-/// Returns the job that copies the segment from `base` to `end`.
+/// Returns the job that uploads the segment from `base` to `end`.
 fn copy_job(
     env: &mut Env<'_>,
     (topic, tp): (&Arc<str>, TopicPartitionId),
@@ -193,7 +199,8 @@ fn copy_job(
         has_no_aborts: state.aborted.is_empty(),
         custom: None,
         broker: env.node,
-        // The wall clocks differ by more than the grace time of a run.
+        // Use the object store's clock, because the nodes' wall clocks differ by more than the simulation's
+        // grace period.
         started: env.remote.now,
     };
     let added = Record::Added(segment.clone());
@@ -205,7 +212,8 @@ fn copy_job(
     Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])
 }
 
-/// Returns a leader's next log start, and the requests that then delete expired segments and failed copies.
+/// Returns a leader's next log start offset, and the requests that then delete expired segments and failed
+/// uploads.
 fn expire(
     env: &Env<'_>,
     segments: &Segments,

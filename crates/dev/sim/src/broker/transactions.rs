@@ -18,7 +18,8 @@ use super::{
 };
 use crate::{PlantedFault, env::Env, message::Message};
 
-/// Number of producer ids that a broker gets at its start. Only runs with mirrors ask the controller.
+/// Number of producer ids that a broker gets at startup. Only runs with mirrors request them from the
+/// controller.
 const PRODUCER_IDS: i64 = 1_000_000;
 
 /// The result of a marker in one partition.
@@ -101,7 +102,8 @@ impl Broker {
                     producer.producer_epoch = current.producer_epoch;
                 }
             }
-            // The coordinator sends no marker to a partition that it does not know, so it must not add one.
+            // The coordinator sends no marker to a partition that it does not know, so it must not add such a
+            // partition to a transaction.
             Command::AddPartitions(AddPartitions { partitions, .. })
                 if partitions.iter().any(|it| self.image.partition(&it.topic, it.partition).is_none()) =>
             {

@@ -1,4 +1,4 @@
-//! Hung disks, and withdrawals of replicas (AssignReplicasToDirs).
+//! Handles hung disks, and marks replicas as ineligible so that they leave the ISR (AssignReplicasToDirs).
 //!
 //! Simulates `watchdog.rs`, `assignments.rs`, `refills.rs` and `Hosting::resume` of `ottla-replica-manager`.
 
@@ -18,10 +18,10 @@ use crate::{env::Env, message::Message};
 /// `ottla.log.dir.hang.timeout.ms`.
 const HANG_MS: i64 = 400;
 
-/// A disk that does not answer.
+/// The state of a broker whose disk does not respond.
 #[derive(Default)]
 pub(super) struct Hang {
-    /// The time at which the replicas withdraw. `None` once they have.
+    /// When the replicas will mark themselves ineligible. `None` once they have done so.
     timeout: Option<Millis>,
     /// The last metadata that the replicas have applied.
     applied: Arc<Image>,
@@ -30,7 +30,7 @@ pub(super) struct Hang {
 }
 
 impl Broker {
-    /// Stops the replicas of a failed log dir. Notices that the disk hangs, or that it answers again.
+    /// Stops the replicas in a failed log directory, and detects when the disk hangs or responds again.
     pub(super) fn watch_disk(&mut self, env: &mut Env<'_>) {
         while let Some(&tp) = self.replicas.keys().find(|tp| self.disk.is_offline(**tp)) {
             self.stop_replica(env, tp);
@@ -54,7 +54,7 @@ impl Broker {
         }
     }
 
-    /// Withdraws broken replicas, and ends their refills.
+    /// Marks incomplete replicas as ineligible, and finishes their resyncs once they have caught up.
     fn watch_refills(&mut self) {
         for (tp, replica) in &self.replicas {
             let log = self.disk.logs.get_mut(tp).filter(|it| it.loss.is_some() || it.old_end.is_some());
@@ -77,7 +77,7 @@ impl Broker {
         }
     }
 
-    /// Reports the dirs that differ from the metadata, one request at a time.
+    /// Reports the directory assignments that differ from the metadata, with at most one request in flight.
     pub(super) fn report_dirs(&mut self, env: &mut Env<'_>) {
         self.watch_refills();
         if self.next_dirs.is_none_or(|at| at > env.now) {
@@ -102,7 +102,7 @@ impl Broker {
         }
     }
 
-    /// Ends the request, or lets it be sent again soon.
+    /// Handles the response to AssignReplicasToDirs, and schedules a retry if the request failed.
     pub(super) fn dirs_answered(&mut self, env: &mut Env<'_>, dirs: ReplicaDirs, response: Message) {
         self.next_dirs = Some(env.now);
         let answer = self.answer_in(env, response);

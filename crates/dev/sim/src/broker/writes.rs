@@ -1,4 +1,4 @@
-//! Leaders of partitions in transactions: verified writes, and markers.
+//! The partition leader's side of transactions: it verifies writes with the coordinator, and writes markers.
 //!
 //! Simulates the handlers of Produce, TxnOffsetCommit and WriteTxnMarkers without threads.
 
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{PlantedFault, env::Env, log::Batch, message::Message, replica::Ticket};
 
-/// A write of a transaction.
+/// A transactional write.
 #[derive(Clone, Debug)]
 pub(crate) enum Write {
     /// Produce.
@@ -46,8 +46,8 @@ pub(super) struct Writing {
 }
 
 impl Broker {
-    /// Serves Produce and TxnOffsetCommit. If `adds` is false, the client has added the partition to the
-    /// transaction.
+    /// Serves a transactional Produce or a TxnOffsetCommit. If `adds` is true, the leader adds the partition
+    /// to the transaction. Otherwise the client has already done so, and the leader only verifies it.
     pub(super) fn write(
         &mut self,
         env: &mut Env<'_>,
@@ -87,7 +87,7 @@ impl Broker {
         self.requests.push((Asked::send(env, coordinator, request), Purpose::Write(Box::new(joining))));
     }
 
-    /// Handles the answer of a transaction's coordinator to the leader of a partition.
+    /// Handles the transaction coordinator's response to the leader's request to add or verify a partition.
     pub(super) fn joined(&mut self, env: &mut Env<'_>, joining: Joining, response: Message) {
         let Joining { client: (to, id), producer, write, tp, verification } = joining;
         let answer = match response {
@@ -151,7 +151,7 @@ impl Broker {
         self.writing.push(Writing { client, missing, results: Vec::new() });
     }
 
-    /// Writes one marker. The answer goes to this broker.
+    /// Writes one marker. The result is sent as a message to this broker itself.
     fn write_marker(&mut self, env: &mut Env<'_>, id: u64, name: &TopicPartition, end: EndTransaction) {
         let to = self.id;
         if env.has(PlantedFault::MarkerLost) && env.rng.permille(200) {
@@ -165,13 +165,14 @@ impl Broker {
             replica.append(env, log, batch, (origin, |base| Ticket::Produce((to, id), base)))
         });
         if let Err(code) = appended.unwrap_or(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)) {
-            // A copy takes no marker, and the coordinator must not repeat it forever.
+            // A mirrored partition accepts no markers. Report success, so that the coordinator does not retry
+            // forever.
             let result = if code == AppendRefusal::Mirrored.code() { Ok(0) } else { Err(code) };
             env.send(to, Message::Produced { id, result });
         }
     }
 
-    /// Notes the result of a marker. After the last marker, answers the request.
+    /// Records the result of a marker, and responds to the request once all its markers have results.
     pub(super) fn marker_written(&mut self, env: &mut Env<'_>, id: u64, error: ErrorCode) {
         for writing in &mut self.writing {
             writing.results.extend(writing.missing.remove(&id).map(|key| (key, error)));

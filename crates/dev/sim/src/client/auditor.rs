@@ -17,7 +17,8 @@ pub(crate) struct Auditor {
     positions: BTreeMap<TopicPartitionId, Offset>,
     asked: Option<(u64, Millis)>,
     next: Millis,
-    /// The partition whose last response had records. Long polls of the others would slow its reads.
+    /// The partition whose last response contained records. While draining, it is fetched again at once,
+    /// because long polls of the other partitions would slow down the catch-up.
     behind: Option<i32>,
 }
 
@@ -49,7 +50,7 @@ impl Auditor {
         self.on_time(env, known);
     }
 
-    /// Leaves out the records of aborted transactions, as Kafka's clients do.
+    /// Processes a fetch response, skipping the records of aborted transactions as Kafka's clients do.
     fn read(&mut self, env: &mut Env<'_>, found: FetchedPartition) {
         if found.error == ErrorCode::OFFSET_OUT_OF_RANGE {
             self.positions.insert(found.tp, found.log_start);
@@ -93,7 +94,7 @@ impl Auditor {
         }
         self.next = env.now.plus(20);
         if env.rng.permille(200) {
-            // The topic may have more partitions.
+            // The topic may have gained partitions.
             self.cluster.refresh();
         }
         let Some(topic) = self.cluster.image.topic(OUTPUT) else { return self.cluster.refresh() };
@@ -103,7 +104,7 @@ impl Auditor {
         let tp = TopicPartitionId { topic: topic.id, partition };
         let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
         if env.variant.tiers && !known.draining && env.rng.permille(200) {
-            // Old records are in the bucket.
+            // Seek back, in order to read old records from remote storage.
             self.positions.entry(tp).and_modify(|position| *position = env.rng.between(0, *position));
         }
         let id = env.id();

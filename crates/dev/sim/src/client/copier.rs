@@ -31,10 +31,10 @@ pub(crate) const OUTPUT: &str = "copies";
 pub(crate) const GROUP: &str = "copiers";
 /// `transaction.timeout.ms`.
 const TIMEOUT_MS: i32 = 1_500;
-/// Pause before a request is repeated after an error.
+/// Backoff before a request is retried after an error.
 const RETRY_MS: i64 = 30;
 
-/// A request that is repeated until it succeeds.
+/// A request that is retried until it succeeds.
 #[derive(Clone, Debug)]
 enum Call {
     Init,
@@ -60,7 +60,7 @@ struct Pending {
 pub(crate) struct Copier {
     transactional_id: Arc<str>,
     partition: i32,
-    /// True if the client knows `transaction.version` 2.
+    /// True if the client supports `transaction.version` 2.
     is_new: bool,
     cluster: Cluster,
     producer: (i64, i16),
@@ -68,7 +68,7 @@ pub(crate) struct Copier {
     has_epochs: bool,
     sequences: BTreeMap<TopicPartitionId, i32>,
     position: Offset,
-    /// The transaction, with a number that is unique among all clients.
+    /// The number of the current transaction, which is unique among all clients.
     transaction: u64,
     /// The position that the transaction commits.
     next_position: Offset,
@@ -121,10 +121,10 @@ impl Copier {
         self.on_time(env, known);
     }
 
-    /// Repeats the requests to a broker after the connection was closed.
+    /// Retries the requests to a broker after its connection was closed.
     ///
-    /// In the old protocol, offset commits and EndTxn are repeated only when the first request can no longer
-    /// arrive. A late request would take effect in the next transaction (KIP-890).
+    /// In the old protocol, offset commits and EndTxn are retried only when the first request can no longer
+    /// arrive, because a delayed request would take effect in the next transaction (KIP-890).
     fn disconnected(&mut self, env: &Env<'_>, from: Addr) {
         self.cluster.disconnected(env.now);
         for it in &mut self.calls {
@@ -176,7 +176,8 @@ impl Copier {
                 if found.error != ErrorCode::OFFSET_OUT_OF_RANGE {
                     check(found.error)?;
                 }
-                // Deleted and lost offsets get a copy, too. So no check depends on the fate of the originals.
+                // Deleted and lost offsets are copied too, so that no check depends on what happens to the
+                // original records.
                 let end = found.batches.last().map_or(found.log_start, |last| last.facts.last_offset + 1);
                 let records: Vec<Offset> = (self.position..end).collect();
                 self.next = env.now.plus(if found.error.is_ok() { 5 } else { CLIENT_TIMEOUT_MS });
@@ -271,8 +272,9 @@ impl Copier {
 
     fn end(&mut self, commit: bool) {
         if !self.calls.is_empty() {
-            // Writes in flight may arrive after the end. In the old protocol, leaders refuse them only if the
-            // producer has a new epoch. `ended` requests one if `sequences` is empty.
+            // Writes in flight may arrive after the transaction has ended. In the old protocol, leaders
+            // reject them only if the producer has a new epoch, so `ended` requests one if `sequences` is
+            // empty.
             self.sequences.clear();
         }
         self.start(Call::End { commit });
@@ -294,7 +296,7 @@ impl Copier {
         }
     }
 
-    /// Begins again, as a new process does.
+    /// Simulates a restart of the client's process.
     fn restart(&mut self, env: &mut Env<'_>) {
         let rest = env.rng.between(100, 2_500);
         self.next = env.now.plus(rest);
@@ -422,7 +424,8 @@ impl Copier {
         })
     }
 
-    /// Returns the commit of the position after the transaction. The metadata is the transaction's number.
+    /// Returns the offset commit for the position after this transaction. Its metadata is the transaction's
+    /// number.
     fn offsets(&self) -> OffsetCommit {
         let partition = CommitPartition {
             partition: self.partition,
@@ -465,7 +468,7 @@ fn check(error: ErrorCode) -> Result<(), ErrorCode> {
     if error.is_ok() { Ok(()) } else { Err(error) }
 }
 
-/// Returns the producer id and epoch of an answer.
+/// Extracts the producer id and epoch from a response.
 fn producer_of(answer: Answer) -> Result<(i64, i16), ErrorCode> {
     let Answer::Producer(answer) = answer else { return Err(ErrorCode::UNKNOWN_SERVER_ERROR) };
     check(answer.error)?;

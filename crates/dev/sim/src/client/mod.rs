@@ -1,5 +1,5 @@
-//! Clients of the cluster: producers, group members, copiers with transactions, an operator, and one that
-//! deletes records.
+//! The simulated clients: producers, consumers and group members, transactional copiers, an operator, and a
+//! client that deletes records.
 
 mod auditor;
 mod copier;
@@ -38,20 +38,23 @@ use crate::{
 /// Longest time that a client waits for a response.
 pub(crate) const CLIENT_TIMEOUT_MS: i64 = 700;
 
-/// Nodes and phase of the simulation, which clients know without a request.
+/// What clients know about the simulation without sending a request: its nodes and its current phase.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Known {
     pub(crate) brokers: Vec<NodeId>,
     pub(crate) controllers: Vec<NodeId>,
     /// Number of disks that each node has lost.
     pub(crate) replacements: BTreeMap<NodeId, i32>,
-    /// False until the staged fault is over, which must be the only one at its time.
+    /// False until the scripted failure at the start of the run is over, because no other failure may overlap
+    /// with it.
     pub(crate) has_random_faults: bool,
-    /// True while the operator changes nothing. Its random moves would do the balancer's work.
+    /// True while the operator must make no changes, because its random reassignments would do the balancer's
+    /// work.
     pub(crate) operator_rests: bool,
     /// True if clients must finish their work and start no more.
     pub(crate) draining: bool,
-    /// A partition that has waited long for a leader after it lost files. The operator ends the wait.
+    /// A partition that has been leaderless for a long time after it lost files. The operator ends the wait
+    /// with an unclean election.
     pub(crate) leaderless: Option<(Arc<str>, i32)>,
 }
 

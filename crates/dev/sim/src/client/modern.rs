@@ -1,7 +1,7 @@
 //! A member of a consumer group (KIP-848) or a Streams group (KIP-1071), or a classic member among them.
 //!
-//! Members join, commit, leave, crash, stall, lose responses and are slow to give up partitions. They read no
-//! records. `oracle/ownership.rs` checks the partitions that they use.
+//! Members join, commit, leave, crash, stall, lose responses and are slow to release revoked partitions. They
+//! read no records; `oracle/ownership.rs` checks which partitions they use.
 
 mod classic;
 mod commits;
@@ -22,12 +22,13 @@ use crate::{
     message::Message,
 };
 
-/// Longest wait for the response to a heartbeat, in milliseconds. The member then sends all its data again.
+/// Timeout for the response to a heartbeat, in milliseconds. After a timeout, the member sends a full
+/// heartbeat.
 const PATIENCE_MS: i64 = 350;
-/// Pause before a request is repeated, in milliseconds.
+/// Backoff before a request is retried, in milliseconds.
 const RETRY_MS: i64 = 40;
 
-/// The outstanding request about the membership.
+/// The outstanding membership request.
 #[derive(Debug)]
 struct Asked {
     id: u64,
@@ -50,9 +51,9 @@ pub(crate) struct ModernMember {
     confirmed: Option<Confirmation>,
     classic: classic::Progress,
     next: Millis,
-    /// The time at which the member gives up the partitions that were revoked.
+    /// When the member releases its revoked partitions.
     revoke_at: Millis,
-    /// The time at which the member gives up all partitions, unless it gets a response.
+    /// When the member releases all its partitions, unless it gets a response first.
     session_end: Millis,
     /// The time of the next leave, crash, stall or change of the subscription.
     next_upset: Millis,
@@ -139,19 +140,19 @@ impl ModernMember {
         }
     }
 
-    /// Starts to use a new assignment at once. The other partitions are given up later, sometimes too late.
+    /// Starts using a new assignment immediately. Revoked partitions are released later, sometimes too late.
     fn take(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Assignable>) {
         if self.holding.revoking.is_empty() {
             let longest_ms = env.rng.pick(&[0, 0, 50, 400, 2 * TIMEOUT_MS]).expect("some");
             self.revoke_at = env.now.plus(env.rng.between(0, longest_ms.into()));
         }
-        // A task changes its role in place.
+        // A task that only changes its role is not revoked.
         let is_revoked = |item: &Assignable| !assigned.iter().any(|kept| kept.is_copy_of(item));
         self.holding.revoking = self.holding.used().into_iter().filter(is_revoked).collect();
         self.holding.assigned = assigned;
     }
 
-    /// Notes that the coordinator has answered `request` without an error.
+    /// Records that the coordinator has responded to `request` without an error.
     fn confirm(&mut self, env: &mut Env<'_>, request: Confirmation) {
         self.session_end = request.sent.plus(TIMEOUT_MS.into());
         env.note(Note::Holds { holding: self.holding.clone(), confirmation: Some(request.clone()) });
@@ -162,7 +163,7 @@ impl ModernMember {
         env.note(Note::Holds { holding: self.holding.clone(), confirmation: None });
     }
 
-    /// Gives up all partitions. The next request joins the group.
+    /// Releases all partitions. The next request rejoins the group.
     fn abandon(&mut self, env: &mut Env<'_>) {
         self.holding.epoch = 0;
         self.holding.assigned.clear();
@@ -247,7 +248,7 @@ impl ModernMember {
 
     fn work(&mut self, env: &mut Env<'_>) {
         if self.holding.epoch > 0 && self.session_end <= env.now {
-            // A member that has stalled commits before it looks at its clock.
+            // A member that has stalled commits before it notices that its session has expired.
             self.commit(env);
             self.abandon(env);
         }

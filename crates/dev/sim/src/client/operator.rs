@@ -213,8 +213,8 @@ impl Operator {
         }
         let at = env.rng.index(self.topics.len());
         let Known { name, partitions, wanted, .. } = self.topics.get(at)?.clone();
-        // Markers and committed positions know topics only by name, so transactions cannot survive a
-        // deletion.
+        // Markers and committed positions identify topics only by name, so a topic that transactions use must
+        // not be deleted.
         let stays = is_internal_topic(&name) || [INPUT, OUTPUT].contains(&&*name);
         if self.variant.deletes && !stays && env.rng.permille(150) {
             return Some(self.delete(env, at));
@@ -279,7 +279,8 @@ impl Operator {
         let Some(node) = env.rng.pick(&known.controllers) else { return };
         let mut voter = voter(node);
         if let Some(count) = known.replacements.get(&node) {
-            // Kafka's manual removes the voter of the lost disk.
+            // Kafka's documented procedure removes the voter with the lost disk's directory id, so sometimes
+            // use that id.
             let count = count - i32::from(env.rng.permille(300));
             voter.directory_id = directory_after(env, node, count);
         }

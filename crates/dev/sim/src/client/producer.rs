@@ -35,11 +35,12 @@ struct Queue {
     next_value: u64,
     next_number: u64,
     pending: VecDeque<Unacknowledged>,
-    /// The place of the next batch on each open connection.
+    /// The position of the next batch on each open connection.
     connections: BTreeMap<Addr, Turn>,
     retry: Millis,
-    /// True after a refusal by a read-only topic. Real clients give up that batch, so brokers keep no order
-    /// after it. This client repeats it, and so sends one batch at a time until it gets another answer.
+    /// True after a read-only topic has rejected a batch. Real clients drop such a batch, so brokers do not
+    /// preserve ordering after it. This client retries it, and therefore sends one batch at a time until it
+    /// gets a different response.
     is_read_only: bool,
     /// The highest leader epoch that the client has seen.
     leader_epoch: LeaderEpoch,
@@ -57,7 +58,7 @@ pub(crate) struct Producer {
     partitions: BTreeMap<TopicPartitionId, Queue>,
     next_batch: Millis,
     pace_ms: i64,
-    /// The block of a broker. Without one, ids are unique in the whole run.
+    /// A broker's block of producer ids. If `None`, the producer uses ids that are unique in the whole run.
     ids: Option<Arc<ProducerIds>>,
 }
 
@@ -96,8 +97,8 @@ impl Producer {
         self.on_time(env, known);
     }
 
-    /// Gives up batches for deleted topics. This takes three metadata responses, because one broker may have
-    /// old metadata.
+    /// Drops the batches for deleted topics. A topic must be missing from three metadata responses in a row,
+    /// because a single broker may have stale metadata.
     fn look_for_topics(&mut self, env: &mut Env<'_>) {
         let image = Arc::clone(&self.cluster.image);
         for (tp, queue) in &mut self.partitions {
@@ -246,8 +247,8 @@ impl Producer {
 }
 
 impl Queue {
-    /// Returns the leader. Real clients ignore older leader epochs (KIP-320). As in [`Self::window`], this
-    /// client stops to care after its first acknowledgement.
+    /// Returns the leader. Like real clients, this one ignores metadata with an older leader epoch (KIP-320),
+    /// but only until its first acknowledgement, as in [`Self::window`].
     fn leader(&mut self, cluster: &Cluster, tp: TopicPartitionId) -> Option<Addr> {
         let epoch = cluster.image.partition_by_id(tp.topic, tp.partition)?.leader_epoch;
         self.leader_epoch = self.leader_epoch.max(epoch);
@@ -256,8 +257,8 @@ impl Queue {
 
     /// Returns the number of the first batch that may not be sent yet. Leaders remember five batches.
     ///
-    /// Real clients repeat no batch while an earlier one is unanswered. Only leaders that do not know the
-    /// producer rely on that, so this client stops to care after its first acknowledgement.
+    /// Real clients do not retry a batch while an earlier one is still in flight. Only leaders that do not
+    /// know the producer rely on that, so this client follows the rule only until its first acknowledgement.
     fn window(&self) -> u64 {
         let mut later = self.pending.iter().skip_while(|it| it.asked.is_none());
         let held = later.find(|it| !self.known && it.asked.is_none() && it.was_sent);
@@ -296,7 +297,8 @@ impl Queue {
         late
     }
 
-    /// Takes a new producer id and numbers all batches again, as a client does after its records were lost.
+    /// Takes a new producer id and renumbers all pending batches, as a client does after its records were
+    /// lost.
     fn start_over(&mut self, env: &mut Env<'_>, ids: Option<&ProducerIds>) {
         self.producer_id = new_id(env, ids);
         self.gaps = 0;

@@ -1,4 +1,5 @@
-//! A consumer that reads all partitions from their log starts, again and again. So it reads remote records.
+//! A consumer that repeatedly reads all partitions from their log start offsets, in order to exercise remote
+//! reads.
 
 use std::collections::BTreeMap;
 

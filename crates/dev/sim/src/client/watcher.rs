@@ -1,5 +1,5 @@
-//! A monitor of a group's lag. It requests the committed offsets at a fixed pace, without waiting for
-//! answers.
+//! A consumer lag monitor. It requests a group's committed offsets at a fixed rate, without waiting for
+//! responses.
 
 use std::sync::Arc;
 
@@ -64,8 +64,9 @@ impl Watcher {
         };
         let topic =
             FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
-        // A stable read writes a barrier, which hides answers from records that are not durable. But only
-        // this client stays with a replaced coordinator, so some runs need its stable reads.
+        // A stable read writes a barrier, which would mask responses that are based on records that are not
+        // yet durable. Some runs need stable reads from this client nevertheless, because it is the only one
+        // that keeps querying a coordinator that has been replaced.
         let require_stable = env.variant.watches_stable;
         let group_id = self.group.clone();
         let topics = Some(vec![topic]);

@@ -45,7 +45,8 @@ pub(crate) struct Worker {
     /// The id and partition of the outstanding request to a leader.
     asked: Option<(u64, TopicPartitionId)>,
     decided: Option<Decided>,
-    /// After the last fault, the partition whose last fetch had records. Empty ones would slow its end.
+    /// After the last fault, the partition whose last fetch returned records. It is fetched again at once,
+    /// because empty fetches from other partitions would slow down the catch-up.
     behind: Option<TopicPartitionId>,
     /// The time of the next request to a leader, or the deadline of the outstanding one.
     next: Millis,
@@ -111,7 +112,7 @@ impl Worker {
         }
     }
 
-    /// Decides on the fetched records, or on those whose locks were renewed.
+    /// Chooses an outcome for each fetched record, or for each record whose lock was renewed.
     fn work_on(&mut self, env: &mut Env<'_>, known: &Known, tp: TopicPartitionId, mut offsets: Vec<Offset>) {
         let sent = self.decided.take();
         self.behind = (known.draining && sent.is_some()).then_some(tp);
@@ -162,7 +163,7 @@ impl Worker {
         self.next = env.now.plus(PATIENCE_MS);
     }
 
-    /// Sends a heartbeat. After a missing response, the worker joins again to learn its assignment.
+    /// Sends a heartbeat. If the previous one got no response, the worker rejoins to learn its assignment.
     fn beat(&mut self, env: &mut Env<'_>) {
         if self.member_id.is_empty() {
             let incarnation = env.id();

@@ -22,7 +22,7 @@ use super::{Batch, Log, Payload};
 const DELETE_RETENTION_MS: i64 = 100;
 const LIMITS: CleaningLimits = CleaningLimits { min_dirty_ratio: 0.0, min_lag_ms: 0, max_lag_ms: i64::MAX };
 
-/// The part of a batch that compaction has left.
+/// What remains of a batch after compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stored {
     #[default]
@@ -37,7 +37,7 @@ impl Batch {
         self.stored == Stored::Removed
     }
 
-    /// Returns the offsets of the records that compaction has left.
+    /// Returns the offsets of the records that have survived compaction.
     pub(crate) fn stored_offsets(&self) -> Vec<Offset> {
         let mut offsets = Vec::new();
         match &self.stored {
@@ -54,7 +54,7 @@ impl Batch {
         offsets
     }
 
-    /// Returns the end of a transaction, if this is a marker that compaction has left.
+    /// Returns the transaction's outcome, if this is a marker that has survived compaction.
     pub(crate) fn stored_end(&self) -> Option<TransactionEnd> {
         if self.stored_offsets().is_empty() { None } else { self.end() }
     }

@@ -1,4 +1,5 @@
-//! Damaged batches. Reads and the scrub find them, like `verify.rs` and `scrub.rs` of `ottla-storage`.
+//! Corrupt batches, and their detection by reads and by the scrub. Simulates `verify.rs` and `scrub.rs` of
+//! `ottla-storage`.
 
 use std::ops::Range;
 
@@ -8,21 +9,22 @@ use ottla_types::{ErrorCode, Offset};
 use super::{Batch, File, Log};
 use crate::{PlantedFault, env::Env};
 
-/// Damage of one batch.
+/// The corruption of one batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Damage {
     /// False if the batch cannot be written again in place, as on a bad sector.
     pub(crate) is_writable: bool,
-    /// True if the running process knows the damage.
+    /// True if the running process has detected the corruption.
     pub(crate) is_found: bool,
-    /// Number of allowed removals of copies before the damage.
+    /// How many permitted removals of the partition's records from replicas the oracle had recorded when the
+    /// corruption occurred. Only later ones can excuse a failed repair.
     pub(crate) removals: usize,
-    /// True if the damage came after the scrub on which a running move relies.
+    /// True if the corruption occurred after the scrub on which an ongoing reassignment relies.
     pub(crate) follows_scrub: bool,
 }
 
 impl Log {
-    /// Returns batches as the disk has them, up to the first damaged one. Fails if the read begins there.
+    /// Reads batches from the disk, up to the first corrupt one. Fails if the read begins at a corrupt batch.
     pub(crate) fn read_verified(
         &mut self,
         env: &Env<'_>,
@@ -41,22 +43,24 @@ impl Log {
         if batches.is_empty() { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(batches) }
     }
 
-    /// True if no batch that ends in `offsets` is damaged. Otherwise the process has found the first one.
+    /// True if no batch that ends in `offsets` is corrupt. Otherwise marks the first corrupt batch as
+    /// detected.
     pub(crate) fn is_sound(&mut self, offsets: Range<Offset>) -> bool {
         let Some((_, damage)) = self.damage.range_mut(offsets).next() else { return true };
         damage.is_found = true;
         false
     }
 
-    /// Returns a healthy batch of the log or of its kept segments, like `unconfirmed.rs` of `ottla-storage`.
+    /// Returns the intact batch at `offset` from the log or from its `-stray` segments, like `unconfirmed.rs`
+    /// of `ottla-storage`.
     pub(crate) fn unconfirmed(&self, offset: Offset) -> Option<&Batch> {
         let log = self.files();
         let own = log.batch_at(offset).filter(|batch| !log.damage.contains_key(&batch.facts.last_offset));
         own.or_else(|| log.kept.iter().rfind(|batch| batch.entry(offset).is_some()))
     }
 
-    /// Cuts the corrupt batches out of the files of a stopped broker, and lets its next start salvage the
-    /// log. Returns the first offset that is given up.
+    /// Removes the corrupt batches from the files of a stopped broker, and requests a salvage at its next
+    /// startup. Returns the first discarded offset.
     pub(crate) fn give_up_damage(&mut self) -> Option<Offset> {
         let corrupt = self.damage.keys().filter_map(|last| self.batch_at(*last));
         let gaps: Vec<_> =
@@ -74,17 +78,17 @@ impl Log {
         gaps.first().map(|gap| gap.start)
     }
 
-    /// Finds some of the damage.
+    /// Detects a random subset of the corrupt batches.
     pub(crate) fn scrub(&mut self, env: &mut Env<'_>) {
         self.damage.values_mut().for_each(|damage| damage.is_found |= env.rng.permille(400));
     }
 
-    /// Returns the last offsets of the damaged batches that are found.
+    /// Returns the last offsets of the corrupt batches that have been detected.
     pub(crate) fn found_damage(&self) -> impl Iterator<Item = Offset> {
         self.damage.iter().filter(|(_, damage)| damage.is_found).map(|(last, _)| *last)
     }
 
-    /// Replaces the damaged batch that ends at `last`, if `copy` has its old bytes.
+    /// Replaces the corrupt batch that ends at `last`, if `copy` has the batch's original bytes.
     pub(crate) fn repair(&mut self, last: Offset, copy: &Batch) -> Copied {
         let is_equal = |own: &Batch| own.content == copy.content && own.stored == copy.stored;
         if self

@@ -1,6 +1,6 @@
-//! Faults of the disk under a log: power cuts, failed syncs and lost files.
+//! Failures of the disk under a log: power failures, failed syncs and lost files.
 //!
-//! A fault happens while no process runs. It can leave gaps, which the recovery must notice.
+//! These failures are injected while no process is running. They can leave gaps, which recovery must detect.
 
 use ottla_storage_core::recovery::Loss;
 use ottla_types::Offset;
@@ -9,8 +9,8 @@ use super::Log;
 use crate::rng::Rng;
 
 impl Log {
-    /// Cuts the power. Each file keeps a random part of its unsynced batches, whatever the other files keep.
-    /// Returns the first lost offset.
+    /// Simulates a power failure. Each file keeps a random prefix of its unsynced batches, independently of
+    /// the other files. Returns the first lost offset.
     pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> Option<Offset> {
         let before = self.bases();
         for at in (0..self.files.len()).rev() {
@@ -25,7 +25,7 @@ impl Log {
             let hole = self.dropped.range(base..end).next().copied();
             if let Some(kept) = unwritten.into_iter().chain(hole).min() {
                 self.shorten(at, kept, hole == Some(kept) || rng.permille(300));
-                // The name of a new file can be lost, too.
+                // The directory entry of a new file can be lost, too.
                 if kept == base && rng.permille(500) {
                     self.files.remove(at);
                 }
@@ -38,7 +38,7 @@ impl Log {
         before.into_iter().find(|base| self.lacks(*base))
     }
 
-    /// Makes the last batch dirty again, unless the checkpoint covers it. Only a planted fault does that.
+    /// Makes the last batch dirty again, unless the checkpoint covers it. Only an injected bug calls this.
     pub(crate) fn unsync_last(&mut self) {
         let last = self.batches.last().map(|it| it.facts.base_offset);
         self.dirty.extend(last.filter(|base| Some(*base) >= self.checkpoint));
@@ -85,13 +85,14 @@ impl Log {
                 self.files.clear();
             }
         }
-        // A start may also end the log at a torn file or at a new gap, although no batch is missing there.
+        // Recovery may also truncate the log at a torn file or at a new gap, even if no batch is missing
+        // there.
         let mut pairs = self.files.windows(2);
         let cut = pairs.find(|it| it[0].is_torn || it[0].end < it[1].base).map(|it| it[0].end);
         before.into_iter().find(|base| self.lacks(*base)).or(cut)
     }
 
-    /// True if no fault has left a gap or a torn file before this offset.
+    /// True if no failure has left a gap or a torn file before this offset.
     pub(crate) fn is_whole_to(&self, offset: Offset) -> bool {
         let mut pairs = self.files.windows(2).filter(|it| it[1].base <= offset);
         self.loss.is_none_or(|loss| loss == Loss::End)
@@ -107,8 +108,8 @@ impl Log {
         self.batches.binary_search_by_key(&base, |batch| batch.facts.base_offset).is_err()
     }
 
-    /// Returns the end of a log that has lost the batch at `offset`. It is earlier if compaction has removed
-    /// the batches before that one, because only a checkpoint knows of a gap at the end.
+    /// Returns the end offset of a log that has lost the batch at `offset`. The end is earlier if compaction
+    /// has removed the preceding batches, because only a checkpoint can tell that a log ends with a gap.
     fn end_before(&self, mut offset: Offset) -> Offset {
         let known = self.checkpoint.unwrap_or(0);
         while let Some(gap) =

@@ -1,4 +1,5 @@
-//! The start of a log: the real [`judge`] decides where it ends, and whether it stays closed.
+//! Log recovery at startup. The real [`judge`] decides where the log ends, and whether it must stay closed
+//! because its files contradict its checkpoint.
 //!
 //! Simulates `recovery/load.rs` and `recovery/rebuild.rs` of `ottla-storage`.
 
@@ -41,7 +42,8 @@ impl Log {
         judge(&Expected { start: self.start, synced: self.checkpoint.unwrap_or(0), gaps }, &found)
     }
 
-    /// Removes the remains of a crash, and lets the log start at its first file.
+    /// Removes what a crash has left after the valid end of the log. If the oldest segments were lost,
+    /// advances the log start to the first remaining file.
     pub(super) fn open(&mut self, judgement: &Judgement, unclean: bool) {
         self.files.truncate(judgement.keep);
         if judgement.lost_start.is_some()

@@ -1,8 +1,10 @@
-//! Closed logs and their salvage, like `salvage.rs` and `stray.rs` of `ottla-storage`. The real
-//! [`LostMarkers`] decides the transactions.
+//! Logs that recovery has refused to open (closed logs), and their salvage. Simulates `salvage.rs` and
+//! `stray.rs` of `ottla-storage`. The real [`LostMarkers`] decides the outcomes of transactions whose markers
+//! were lost.
 //!
-//! Replicas copy the batches that fill a gap, and clients read them. The checks of records treat their
-//! offsets as a gap, and `oracle/markers.rs` checks the effect of the markers.
+//! A salvage fills each gap with placeholder batches and synthetic markers, which replicas copy and clients
+//! read. The checks of records still treat these offsets as a gap, and `oracle/markers.rs` checks the effect
+//! of the markers.
 
 use std::ops::Range;
 
@@ -20,24 +22,25 @@ use crate::{
 
 /// Number of offsets between two snapshots of the producers.
 const SNAPSHOT_INTERVAL: Offset = 16;
-/// The content of a batch in a gap, and of a marker there whose outcome is a guess.
+/// The `content` of a batch that fills a gap, and of a synthetic marker whose outcome is a guess.
 const FILLER: u64 = u64::MAX;
 const GUESS: u64 = u64::MAX - 1;
 
 impl Batch {
-    /// True for a batch that has taken the place of a lost one.
+    /// True for a placeholder batch or synthetic marker that has replaced a lost batch.
     pub(crate) fn is_filler(&self) -> bool {
         self.content >= GUESS
     }
 
-    /// True for such a marker that aborts a transaction of unknown outcome.
+    /// True for a synthetic marker that aborts a transaction whose real outcome is unknown.
     pub(crate) fn is_guess(&self) -> bool {
         self.content == GUESS
     }
 }
 
 impl Log {
-    /// Builds the snapshot that the last checkpoint has stored. Only a loss of files needs it.
+    /// Builds the producer snapshot that the last checkpoint would have stored. It is needed only after a
+    /// loss of files.
     pub(super) fn keep_outcomes(&mut self) {
         let end = self.checkpoint.unwrap_or(0) / SNAPSHOT_INTERVAL * SNAPSHOT_INTERVAL;
         let producers = self.producers_before(end);
@@ -45,18 +48,19 @@ impl Log {
         self.producers_before_loss = Some(Box::new(self.producers()));
     }
 
-    /// Returns the log that has the files: this one, or the closed one for which it stands in.
+    /// Returns the log that has the files: this one, or the closed log for which this one is a placeholder.
     pub(crate) fn files(&self) -> &Self {
         self.closed.as_deref().unwrap_or(self)
     }
 
-    /// Returns the end of all records on the disk, also those of a closed log or of one that was set aside.
+    /// Returns the end offset of all records on the disk, including those of a closed log or of an old log
+    /// that a resync has kept.
     pub(crate) fn stored_end(&self) -> Offset {
         let files = self.files();
         files.old_end.map_or(0, |it| it.end_offset).max(files.end)
     }
 
-    /// Salvages the log at a start if the operator has asked for that, like `ottla storage salvage`.
+    /// Salvages the log at startup if the operator has requested it, like `ottla storage salvage`.
     pub(crate) fn salvage_if_asked(&mut self, env: &mut Env<'_>, tp: TopicPartitionId) {
         let has_consent = match &mut self.closed {
             Some(files) => &mut files.has_consent,
@@ -84,8 +88,8 @@ impl Log {
             }
             let markers = lost.decide(&known);
             if !markers.undecided.is_empty() {
-                // The broker refuses this salvage, and the operator removes the earlier files, as the error
-                // says.
+                // A real broker refuses this salvage. The operator then removes the files before the gap, as
+                // the error message advises.
                 let former_start = Some(self.start);
                 self.forget(0..judgement.gaps[0].end);
                 self.head = None;
@@ -145,7 +149,7 @@ impl Log {
         self.checkpoint_recovery_point();
     }
 
-    /// Keeps the healthy batches in a `-stray` directory, before the log is replicated again.
+    /// Moves the intact batches to a `-stray` directory before the log is replicated again.
     pub(crate) fn set_aside(&mut self) {
         let files = self.files();
         let end_offset = files.files.last().map_or(files.start, |last| last.end);
@@ -157,7 +161,7 @@ impl Log {
         self.loss = Some(Loss::End);
     }
 
-    /// Ends a refill. The old log is deleted if the new one has replaced it.
+    /// Finishes a resync. The old log is deleted if the new one has replaced it.
     pub(crate) fn end_refill(&mut self, is_replaced: bool) {
         self.sync_to(self.end);
         self.old_end = None;

@@ -1,7 +1,7 @@
 //! A log whose older records are in remote storage.
 //!
-//! The log remembers its remote batches, so that the oracle knows which records the replica stands for. The
-//! broker reads them only from the bucket. `oracle/tiers.rs` checks that the bucket has them.
+//! The log remembers its remote batches, so that the oracle knows which records belong to the replica's log.
+//! The broker reads them only from the bucket, and `oracle/tiers.rs` checks that the bucket has them.
 
 use ottla_storage_core::{
     LeaderEpochs, RemoteHead,
@@ -52,7 +52,7 @@ impl Log {
         self.checkpoint_recovery_point();
     }
 
-    /// Removes all local records, and continues after the remote ones of `head`. The change is synced.
+    /// Removes all local records, and continues after the remote prefix `head`. The change is synced.
     pub(crate) fn start_from(&mut self, head: &RemoteHead) {
         self.start_over_at(head.local_start);
         self.remote_start = Some(head.log_start);
@@ -60,7 +60,7 @@ impl Log {
         self.head = Some((head.local_start, head.producers.clone()));
     }
 
-    /// Puts the remote records of `head` before the local ones. `remote` has their batches, and may have
+    /// Puts the remote prefix `head` before the local records. `remote` contains its batches, and possibly
     /// more.
     pub(crate) fn attach_head(&mut self, head: &RemoteHead, remote: &[Batch]) {
         self.epochs.advance_start(self.local_start());
@@ -80,7 +80,8 @@ impl Log {
         }
     }
 
-    /// Notes the leader's batches before the local log, right after [`start_from`](Self::start_from).
+    /// Records the leader's batches that precede the local log, for the oracle. Must be called right after
+    /// [`start_from`](Self::start_from).
     pub(crate) fn stand_for(&mut self, batches: Vec<Batch>) {
         self.batches = batches;
     }

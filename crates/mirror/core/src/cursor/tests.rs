@@ -160,7 +160,7 @@ fn copies_no_changed_batch_when_any_bit_is_flipped() {
 }
 
 proptest! {
-    /// The source writes, elects, and loses its end with or without a new epoch.
+    /// The source appends, elects leaders, and loses the tail of its log, with or without a new epoch.
     #[test]
     fn never_mixes_two_histories_when_the_source_truncates(steps in prop::collection::vec(0..8, 0..60)) {
         let mut source = Log::default();

@@ -1,4 +1,5 @@
-//! Gives partitions a new cursor, and handles the problems that end one.
+//! Compares local logs with the source's to create cursors, and handles the problems that invalidate a
+//! cursor.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -19,15 +20,15 @@ use tracing::warn;
 use super::{Fetcher, Job, position};
 use crate::requests::MAX_PARTITIONS;
 
-/// Milliseconds by which a comparison may come early, so that it shares the requests of others.
+/// Milliseconds by which a comparison may run early, so that it can share requests with other partitions.
 const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
-/// A partition with its local log, and the epoch whose end the source must tell.
+/// A partition with its local log, and the epoch whose end offset is requested from the source.
 type Question<'a> = (&'a Job, &'a CopiedLog, LeaderEpoch);
 
 impl Fetcher {
-    /// Compares the partitions whose pause is over. True if there were any.
+    /// Compares the logs of the partitions whose backoff has expired. Returns true if there were any.
     pub(super) async fn align_due(&mut self) -> bool {
         let now = self.now().plus(EARLY_MS);
         let mut keys: Vec<_> = self.unaligned.extract_if(|_, at| *at <= now).map(|(key, _)| key).collect();
@@ -63,7 +64,7 @@ impl Fetcher {
             } else {
                 let batch = replica.batches(offset).next().transpose();
                 let unreadable =
-                    |error| Problem::Waiting(format!("cannot read a batch of the copy: {error}"));
+                    |error| Problem::Waiting(format!("cannot read a batch of the local log: {error}"));
                 Ok(batch.map_err(unreadable)?.map(|batch| batch.header))
             }
         };
@@ -93,7 +94,7 @@ impl Fetcher {
 
     /// Returns the end of the last common epoch of each partition.
     async fn epoch_ends<'a>(&self, due: &'a [(Job, CopiedLog)]) -> Result<EpochEnds, Error> {
-        // After a switch and a new start, the log can end with epochs that the source never had.
+        // After a cutover and another `--start`, the local log can end with epochs that the source never had.
         let known = |job: &Job| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
         let mut open: Vec<_> =
             due.iter().map(|(job, local)| (job, local, local.last_epoch().min(known(job)))).collect();
@@ -118,7 +119,7 @@ impl Fetcher {
             for one in topic.partitions {
                 let end = match ErrorCode(one.error_code) {
                     ErrorCode::NONE => Ok(EpochEnd { epoch: one.leader_epoch, end_offset: one.end_offset }),
-                    // Before Kafka 2.3, only brokers may ask.
+                    // Before Kafka 2.3, only brokers are authorized to send this request.
                     ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Ok(EpochEnd::UNKNOWN),
                     code => Err(code),
                 };
@@ -128,7 +129,7 @@ impl Fetcher {
         Ok(ends)
     }
 
-    /// Ends the cursor of a partition, and plans its next comparison.
+    /// Drops the cursor of a partition, and schedules the next comparison of its logs.
     pub(super) fn fail(&mut self, key: TopicPartitionId, problem: Problem) {
         let now = self.now();
         let Some(entry) = self.entries.get_mut(&key) else { return };
@@ -147,7 +148,7 @@ impl Fetcher {
         entry.job.led.report(problem);
     }
 
-    /// Asks the controller for higher leader epochs. After a failure, the next comparison asks again.
+    /// Asks the controller for higher leader epochs. If that fails, the next comparison triggers a retry.
     pub(super) async fn raise_epochs(&mut self) {
         for partitions in std::mem::take(&mut self.low_epochs).chunks(MAX_PARTITIONS) {
             if let Err(error) = self.link.alter(Change::RaiseEpochs(partitions.to_vec())).await {
@@ -172,7 +173,7 @@ fn epochs_request(questions: &[Question<'_>]) -> OffsetForLeaderEpochRequest {
     OffsetForLeaderEpochRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
 }
 
-/// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
+/// Truncates the records that the source lacks, if the operator has consented. Returns the remaining problem.
 fn truncate_if_allowed(job: &Job, problem: Problem) -> Problem {
     let Some(Range { start: fork, end }) = problem.cut() else { return problem };
     let replica = &job.led.replica;

@@ -1,4 +1,5 @@
-//! Writes a mirror's Fetch, and reads the response. The two clusters have different ids for each topic.
+//! Builds a mirror's Fetch requests and reads the responses. Each topic has a different id in the two
+//! clusters, so the ids are translated in both directions.
 
 use std::{collections::HashMap, ops::RangeInclusive, sync::Arc};
 
@@ -18,7 +19,7 @@ const SESSIONS: i16 = 7;
 /// First version that names topics by id (KIP-516).
 const TOPIC_IDS: i16 = 13;
 
-/// The topics of a fetcher.
+/// Maps the topics of a fetcher between their local ids and their names and ids at the source.
 #[derive(Default)]
 pub(super) struct Names {
     /// Name and id at the source, by local id.
@@ -44,7 +45,8 @@ impl Names {
         SESSIONS..=if self.by_source_id.contains_key(&TopicId::ZERO) { TOPIC_IDS - 1 } else { TOPIC_IDS }
     }
 
-    /// Returns the two fields that name a topic. The one that the version lacks is empty.
+    /// Returns the name and id fields that identify a topic. The one that this Fetch version does not use is
+    /// empty.
     fn fields(&self, version: i16, topic: TopicId) -> (TopicName, TopicId) {
         let (name, id) = self.at_source.get(&topic).cloned().unwrap_or_default();
         if version >= TOPIC_IDS { (TopicName::default(), id) } else { (name, TopicId::ZERO) }

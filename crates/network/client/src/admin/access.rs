@@ -1,4 +1,4 @@
-//! ACLs, users of SCRAM (KIP-554), and quotas (KIP-546).
+//! ACLs, SCRAM users (KIP-554), and client quotas (KIP-546).
 
 use ottla_codec::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest,
@@ -12,12 +12,12 @@ use ottla_codec::messages::{
 use super::text;
 use crate::{Client, Error, To};
 
-/// Kafka's number for a filter that matches each value.
+/// Kafka's code for a filter that matches any value.
 const ANY: i8 = 1;
 
 impl Client {
-    /// Returns all ACLs, or those that match a filter: resource type, name and pattern type. The types are
-    /// Kafka's numbers.
+    /// Returns all ACLs, or those that match a filter of resource type, name and pattern type. The types are
+    /// given as Kafka's numeric codes.
     ///
     /// # Errors
     /// The cluster's error.
@@ -68,7 +68,7 @@ impl Client {
         .await
     }
 
-    /// Returns the named users of SCRAM, each with its own error. Without names, returns all users.
+    /// Returns the named SCRAM users, each with its own error code. If `names` is empty, returns all users.
     ///
     /// # Errors
     /// The cluster's error for the whole request.
@@ -95,7 +95,8 @@ impl Client {
         .await
     }
 
-    /// Returns the quotas of entities that have exactly the filter's components. Without one, returns all.
+    /// Returns the quotas of the entities that have exactly the filter's components, or all quotas if there
+    /// is no filter.
     ///
     /// # Errors
     /// The cluster's error.

@@ -15,15 +15,15 @@ use ottla_types::ErrorCode;
 use super::text;
 use crate::{Client, Error, Failure as _, To};
 
-/// Most topics in one request that changes configurations. Further topics get another request.
+/// Maximum number of topics in one IncrementalAlterConfigs request. Larger changes are split.
 const MAX_TOPICS: usize = 200;
-/// Most requests of one change that run at the same time.
+/// Maximum number of concurrent requests for one change.
 const AT_ONCE: usize = 16;
 
 /// A resource with new values for its keys. `None` removes a value.
 pub type ConfigChange = (Resource, Vec<(String, Option<String>)>);
 
-/// Kind of a resource that has a configuration, with Kafka's number.
+/// The type of a config resource, with Kafka's numeric code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigScope {
     /// A topic.
@@ -32,13 +32,13 @@ pub enum ConfigScope {
     Broker = 4,
     /// Log levels of a broker.
     BrokerLogger = 8,
-    /// A subscription for metrics of clients (KIP-714).
+    /// A client metrics subscription (KIP-714).
     ClientMetrics = 16,
     /// A group.
     Group = 32,
 }
 
-/// Something that has a configuration.
+/// A config resource, such as a topic or a broker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Resource {
     /// Kind of the resource.
@@ -53,7 +53,7 @@ impl Resource {
         Self { kind, name: name.into() }
     }
 
-    /// Returns the node that knows the configuration. Only a broker knows its own static configuration.
+    /// Returns the node to send the request to. Only a broker itself knows its static configuration.
     fn node(&self) -> To<'_> {
         match (self.kind, self.name.parse()) {
             (ConfigScope::Broker | ConfigScope::BrokerLogger, Ok(id)) => To::Broker(id),
@@ -62,15 +62,15 @@ impl Resource {
     }
 }
 
-/// A configuration as DescribeConfigs shows it. The entries are in the order of the response.
+/// A configuration as returned by DescribeConfigs, with the entries in response order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config(pub Vec<DescribeConfigsResourceResult>);
 
-/// Number of the source `DEFAULT_CONFIG`: the value was not set.
+/// Kafka's code for the config source `DEFAULT_CONFIG`, which means that the value was not set.
 const DEFAULT: i8 = 5;
 
 impl Config {
-    /// Returns the entries that were set.
+    /// Returns the entries that were set explicitly.
     pub fn set(&self) -> impl Iterator<Item = &DescribeConfigsResourceResult> {
         self.0.iter().filter(|entry| entry.config_source != DEFAULT)
     }
@@ -82,8 +82,8 @@ impl Config {
 }
 
 impl Client {
-    /// Returns the configurations of several resources, in their order. `synonyms` adds the values that each
-    /// value overrides. All resources must be of one kind. Brokers must be asked one by one.
+    /// Returns the configurations of several resources, in the given order. `synonyms` adds the values that
+    /// each value overrides. All resources must be of one kind, and each broker needs a separate call.
     ///
     /// # Errors
     /// The first error of a resource.
@@ -91,8 +91,8 @@ impl Client {
         self.describe_configs(resources, None, synonyms).await?.into_iter().collect()
     }
 
-    /// Same as [`configs`](Self::configs), but only with `keys` if there are any. Each resource has its own
-    /// result.
+    /// Like [`configs`](Self::configs), but returns only `keys` if they are given, and a separate result for
+    /// each resource.
     ///
     /// # Errors
     /// The node does not answer.
@@ -140,8 +140,9 @@ impl Client {
         self.alter_batch(&[(resource.clone(), changes.to_vec())]).await.into_iter().collect()
     }
 
-    /// Changes values of many resources, and returns a result for each, in their order. Topics that follow
-    /// each other share requests, and thus decisions of the controller. No resource may appear twice.
+    /// Changes the configurations of many resources, and returns a result for each, in the given order.
+    /// Consecutive topics are batched into one request, which the controller handles in one decision. No
+    /// resource may appear twice.
     pub fn alter_all_configs<'a>(
         &'a self,
         changes: &'a [ConfigChange],
@@ -182,7 +183,8 @@ impl Client {
     }
 }
 
-/// Splits changes into requests. Only topics share one, because each broker checks its own configuration.
+/// Splits changes into requests. Only topics are batched, because each broker validates its own
+/// configuration.
 fn batches(changes: &[ConfigChange]) -> impl Iterator<Item = &[ConfigChange]> {
     let runs = changes
         .chunk_by(|(one, _), (next, _)| one.kind == ConfigScope::Topic && next.kind == ConfigScope::Topic);
@@ -201,7 +203,8 @@ fn altered((resource, changes): &ConfigChange) -> AlterConfigsResource {
     altered.with_resource_name(text(&resource.name)).with_configs(changes.collect())
 }
 
-/// Returns the result of each resource. A retriable error fails all, because repeating a change is harmless.
+/// Returns the result of each resource. A retriable error fails the whole batch so that it is retried, which
+/// is safe because repeating a change is harmless.
 fn results(
     batch: &[ConfigChange],
     answer: &IncrementalAlterConfigsResponse,

@@ -19,16 +19,16 @@ use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 use super::{by_topic, text, topic_name};
 use crate::{Action, Client, Error, Node, To};
 
-/// A group in the list of all groups.
+/// A group as returned by ListGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     /// Group id.
     pub id: String,
-    /// Type of the group, such as `classic` or `streams`; empty if the broker does not say.
+    /// Type of the group, such as `classic` or `streams`; empty if the broker does not report it.
     pub kind: String,
     /// State of the group, such as `Stable`.
     pub state: String,
-    /// Kind of the members: `consumer`, `streams`, `connect`, or empty for a group without members.
+    /// Protocol type: `consumer`, `streams`, `connect`, or empty for a group without members.
     pub protocol: String,
 }
 
@@ -41,7 +41,7 @@ pub struct Group {
     pub coordinator: Node,
     /// State of the group, such as `Stable`.
     pub state: String,
-    /// Name of the rule that assigns partitions to members; empty if there is none.
+    /// Name of the partition assignor; empty if there is none.
     pub assignor: String,
     /// Epochs of the group and of its target assignment. Only groups of the consumer protocol have them.
     pub epochs: Option<(i32, i32)>,
@@ -60,9 +60,9 @@ pub struct Member {
     pub client_id: String,
     /// Address of the client, as Java prints it: `/127.0.0.1`.
     pub host: String,
-    /// Partitions of the member.
+    /// Partitions currently assigned to the member.
     pub assignment: Vec<TopicPartition>,
-    /// Partitions that the member is to get. Only the consumer protocol has this and the next two fields.
+    /// The member's target assignment. Only the consumer protocol has this and the next two fields.
     pub target: Vec<TopicPartition>,
     /// Epoch of the member.
     pub epoch: Option<i32>,
@@ -110,7 +110,7 @@ impl Client {
         .await
     }
 
-    /// Returns the consumer groups of all brokers. Without filters, these are all.
+    /// Returns the consumer groups of all brokers. An empty filter matches everything.
     ///
     /// # Errors
     /// The first error of a broker.
@@ -126,7 +126,7 @@ impl Client {
         Ok(groups)
     }
 
-    /// Returns the groups of all brokers. Without filters, these are all.
+    /// Returns the groups of all brokers. An empty filter matches everything.
     ///
     /// # Errors
     /// The first error of a broker.
@@ -157,7 +157,7 @@ impl Client {
     /// Returns a consumer group of either protocol.
     ///
     /// # Errors
-    /// The group does not exist, has members that are no consumers, or the cluster's error.
+    /// The group does not exist, its members are not consumers, or the cluster returned an error.
     pub fn consumer_group<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Group, Error>> {
         Box::pin(async move {
             let coordinator = self.coordinator(id).await?;
@@ -187,12 +187,12 @@ impl Client {
                 }
                 Ok(classic_group(group, coordinator.clone()))
             });
-            // The first response has the better message.
+            // If both requests fail with the same code, the first has the more helpful message.
             found.await.map_err(|error| if error.code() == refusal.code() { refusal } else { error })
         })
     }
 
-    /// Returns the committed offsets of a group. `None` stands for a partition without one.
+    /// Returns the committed offsets of a group, with `None` for a partition that has none.
     ///
     /// # Errors
     /// The coordinator's error.
@@ -208,8 +208,8 @@ impl Client {
         self.fetch_offsets(group, None).await
     }
 
-    /// Returns the offsets at which a group continues in these partitions. Consumers need this call, because
-    /// a restored cluster corrects only the positions of named partitions.
+    /// Returns the offsets at which a group resumes in these partitions. Consumers must use this call,
+    /// because a restored cluster corrects the committed offsets only of partitions that the request names.
     ///
     /// # Errors
     /// The coordinator's error.
@@ -260,7 +260,7 @@ impl Client {
         })
     }
 
-    /// Commits offsets. `member` has the id and generation of a member. Without it, the group must be empty.
+    /// Commits offsets. `member` is the member id and generation; if it is `None`, the group must be empty.
     ///
     /// # Errors
     /// The first error of a partition, with a list of all partitions that failed.
@@ -413,7 +413,8 @@ pub fn assigned(bytes: bytes::Bytes) -> Vec<TopicPartition> {
     read_assignment(&bytes).unwrap_or_default()
 }
 
-/// The library's decoder would allocate whatever a length claims. All versions begin with these fields.
+/// Parses by hand, because the library's decoder would allocate as much as an untrusted length field claims.
+/// All versions of the assignment begin with these fields.
 fn read_assignment(mut bytes: &[u8]) -> Option<Vec<TopicPartition>> {
     use bytes::Buf as _;
     let _version = bytes.try_get_i16().ok()?;

@@ -16,7 +16,8 @@ use crate::{Client, Error, To};
 /// The offset of each partition with its leader epoch, or the partition's error.
 type WithEpochs = BTreeMap<TopicPartition, Result<(i64, i32), ErrorCode>>;
 
-/// An offset to ask for: one of the constants, or the first record since a time in milliseconds.
+/// The offset to look up: one of the constants, or a timestamp in milliseconds to find the first record at or
+/// after that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spec(pub i64);
 
@@ -31,7 +32,8 @@ impl Spec {
 pub type Offsets = BTreeMap<TopicPartition, Result<i64, ErrorCode>>;
 
 impl Client {
-    /// Asks the leaders for offsets. -1 stands for a partition without a record since the time of `spec`.
+    /// Queries the leaders for offsets. The offset is -1 if a partition has no record at or after the
+    /// timestamp in `spec`.
     ///
     /// # Errors
     /// The first error of a partition.
@@ -57,8 +59,9 @@ impl Client {
         }))
     }
 
-    /// Asks the given leaders for offsets, once and in parallel. Returns an entry for each partition. The
-    /// leader -1 gives `LEADER_NOT_AVAILABLE`, and a missing answer gives `NETWORK_EXCEPTION`.
+    /// Queries the given leaders for offsets, in parallel and without retries. Returns an entry for each
+    /// partition: `LEADER_NOT_AVAILABLE` if its leader is -1, and `NETWORK_EXCEPTION` if there is no response
+    /// for it.
     pub fn offsets_at(&self, leaders: Vec<(TopicPartition, NodeId)>, spec: Spec) -> BoxFuture<'_, Offsets> {
         let found = self.offsets_with_epochs(leaders, spec);
         Box::pin(async { found.await.into_iter().map(|(at, it)| (at, it.map(|it| it.0))).collect_tree() })
@@ -99,10 +102,10 @@ impl Client {
         Ok(self.once("listOffsets", To::Node(leader), left, |_| request(partitions, spec, left)).await?.1)
     }
 
-    /// Deletes the records before an offset, or all records for -1. Returns the new first offsets.
+    /// Deletes the records before an offset, or all records if it is -1. Returns the new log start offsets.
     ///
     /// # Errors
-    /// The first error of a partition. Other partitions may have lost their records.
+    /// The first error of a partition. The records of other partitions may have been deleted already.
     pub fn delete_records(
         &self,
         mut partitions: Vec<TopicPartition>,
@@ -111,7 +114,8 @@ impl Client {
         let mut starts = BTreeMap::new();
         let mut ends = BTreeMap::new();
         Box::pin(self.retry(async move |left| {
-            // A repeated request with -1 would delete newer records. So all attempts name the same offsets.
+            // A retry with -1 would also delete records produced in the meantime, so resolve the offsets
+            // once.
             if before == Spec::LATEST.0 && ends.is_empty() {
                 ends = self.offsets(&partitions, Spec::LATEST).await?;
             }
@@ -160,7 +164,7 @@ impl Client {
     }
 }
 
-/// Returns the request of a consumer. A replica would get log end offsets in place of high watermarks.
+/// Builds the request as a consumer, because a replica would get log end offsets instead of high watermarks.
 fn request(partitions: &[TopicPartition], spec: Spec, timeout: Duration) -> ListOffsetsRequest {
     let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
         let wanted =
@@ -172,7 +176,7 @@ fn request(partitions: &[TopicPartition], spec: Spec, timeout: Duration) -> List
     request.with_timeout_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))
 }
 
-/// Returns an entry for exactly the partitions that were asked for.
+/// Returns an entry for each requested partition, and for no other.
 fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> WithEpochs {
     let mut offsets: WithEpochs =
         asked.iter().map(|at| (at.clone(), Err(ErrorCode::NETWORK_EXCEPTION))).collect_tree();
@@ -189,7 +193,7 @@ fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> WithEpoch
     offsets
 }
 
-/// Returns the request. `before` applies to the partitions that `ends` lacks.
+/// Builds the DeleteRecords request. `before` applies to the partitions that are not in `ends`.
 fn deletion(
     partitions: &[TopicPartition],
     ends: &BTreeMap<TopicPartition, i64>,

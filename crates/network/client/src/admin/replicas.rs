@@ -1,4 +1,4 @@
-//! Places of replicas: reassignments (KIP-455), log dirs (KIP-113) and elections (KIP-460).
+//! Replica placement: reassignments (KIP-455), log directories (KIP-113) and leader elections (KIP-460).
 
 use std::collections::BTreeMap;
 
@@ -32,26 +32,28 @@ pub struct Reassignment {
     pub removing: Vec<NodeId>,
 }
 
-/// The leader that an election chooses, with Kafka's number.
+/// The type of a leader election, with Kafka's numeric code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
     /// The first replica, if it is in sync.
     Preferred = 0,
-    /// Any replica that runs, if there is no leader. Records may be lost.
+    /// Any live replica, if the partition has no leader. Records may be lost.
     Unclean = 1,
 }
 
 /// The result for each partition of a request, in the order of the response.
 pub type Outcomes = Vec<(TopicPartition, Result<(), Error>)>;
 
-/// The changes that the controller refuses in a request for reassignments.
+/// Which changes the controller should refuse in a reassignment request. Each variant includes the previous
+/// ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refuse {
     /// Only invalid changes.
     Invalid,
-    /// Also a target with another number of replicas (KIP-860).
+    /// Also a target that changes the replication factor (KIP-860).
     OtherFactor,
-    /// Also a cancellation that changes this number, or goes below `min.insync.replicas`. Kafka allows it.
+    /// Also a cancellation that changes the replication factor, or goes below `min.insync.replicas`. Kafka
+    /// allows such cancellations.
     UnsafeCancel,
 }
 
@@ -99,7 +101,8 @@ impl Client {
             ReassignableTopic::default().with_name(topic_name(topic)).with_partitions(partitions.collect())
         });
         let topics: Vec<_> = topics.collect();
-        // Version 0 cannot protect the replication factor, so such a node gets a request without partitions.
+        // Version 0 cannot protect the replication factor, so send an empty request and report an error
+        // below.
         let is_too_old = |version: i16| same_factor && version == 0;
         let request = |version| {
             let mut request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT);
@@ -133,7 +136,7 @@ impl Client {
         .await
     }
 
-    /// Returns the log dirs of a broker, with the `wanted` replicas or with all.
+    /// Returns the log directories of a broker, with the `wanted` replicas or with all of them.
     ///
     /// # Errors
     /// The broker does not answer, or its error.
@@ -158,8 +161,9 @@ impl Client {
         .await
     }
 
-    /// Moves replicas of a broker to the log dirs with these paths. The outcome for a replica that the broker
-    /// does not have yet is `REPLICA_NOT_AVAILABLE`. The broker then remembers the log dir.
+    /// Moves replicas of a broker to the log directories with these paths. For a replica that the broker does
+    /// not have yet, the outcome is `REPLICA_NOT_AVAILABLE`, and the broker remembers the directory for
+    /// later.
     ///
     /// # Errors
     /// The broker does not answer.

@@ -27,7 +27,7 @@ pub struct Topic {
     pub name: String,
     /// Id of the topic.
     pub id: TopicId,
-    /// True for topics of the brokers themselves, such as `__consumer_offsets`.
+    /// True for internal topics, such as `__consumer_offsets`.
     pub internal: bool,
     /// The partitions.
     pub partitions: Vec<Partition>,
@@ -50,7 +50,7 @@ pub struct Partition {
     pub last_known_elr: Option<Vec<NodeId>>,
 }
 
-/// Returns a topic to create. The controller chooses the number of partitions or replicas for -1.
+/// Returns a topic for CreateTopics. If `partitions` or `replicas` is -1, the controller chooses the number.
 pub fn new_topic(
     name: &str,
     partitions: i32,
@@ -83,7 +83,7 @@ impl Client {
         })
     }
 
-    /// Returns a result for each of these topics, in any order. Creates none.
+    /// Returns a result for each of these topics, in any order. Does not auto-create topics.
     ///
     /// # Errors
     /// No broker answers.
@@ -102,8 +102,8 @@ impl Client {
         .await
     }
 
-    /// Returns the leaders of all partitions of a topic. If there is no such topic, the brokers may create
-    /// it. Waits until all partitions have leaders.
+    /// Returns the leaders of all partitions of a topic, which the brokers may auto-create. Waits until all
+    /// partitions have leaders.
     ///
     /// # Errors
     /// The cluster's error, if retries do not succeed in time.
@@ -118,8 +118,7 @@ impl Client {
         .await
     }
 
-    /// Asks once for a topic, and waits for `left` at most. If there is no such topic, the brokers may create
-    /// it.
+    /// Requests the metadata of a topic once, waiting at most `left`. The brokers may auto-create the topic.
     ///
     /// # Errors
     /// The cluster's error. It is retriable if the topic does not exist.
@@ -278,7 +277,7 @@ fn from_metadata(answer: MetadataResponse) -> Vec<(i16, Topic)> {
     answer.topics.into_iter().map(topic).collect()
 }
 
-/// Returns the topics of a response, and where the next response must begin.
+/// Returns the topics of a response, and the cursor for the next request.
 fn described(answer: DescribeTopicPartitionsResponse) -> Result<(Vec<Topic>, Option<Cursor>), Error> {
     let mut topics = Vec::new();
     for topic in answer.topics {

@@ -17,13 +17,13 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use super::{by_topic, text, topic_name};
 use crate::{Action, Client, Error, To};
 
-/// Kafka's number for the coordinators of transactions.
+/// The FindCoordinator key type for transaction coordinators.
 const TRANSACTIONS: i8 = 1;
 
 /// The transactions to list.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionFilter {
-    /// Only transactions that run for longer, in milliseconds.
+    /// Only transactions that have been running for longer than this many milliseconds.
     pub duration: Option<i64>,
     /// Only transactional ids that match this regular expression.
     pub pattern: Option<String>,
@@ -40,7 +40,7 @@ pub struct Abort {
     pub producer_id: i64,
     /// Epoch of the producer.
     pub producer_epoch: i16,
-    /// Epoch of the coordinator. The leader refuses an older epoch than it knows.
+    /// Epoch of the coordinator. The leader refuses an epoch older than the newest that it has seen.
     pub coordinator_epoch: i32,
 }
 
@@ -63,8 +63,8 @@ pub fn transaction_partitions(state: &TransactionState) -> impl Iterator<Item = 
 }
 
 impl Client {
-    /// Keeps the hanging transactions: those that no coordinator will end (KIP-664). `listed` must have the
-    /// transactions of all coordinators.
+    /// Retains in `open` only the hanging transactions, which no coordinator will ever end (KIP-664).
+    /// `listed` must contain the transactions of all coordinators.
     ///
     /// # Errors
     /// A listed transaction cannot be described.
@@ -127,7 +127,8 @@ impl Client {
         }))
     }
 
-    /// Returns the producers of each partition. Asks the leaders, or one broker that has replicas.
+    /// Returns the producers of each partition, from the leaders or, if `broker` is given, from that broker's
+    /// replicas.
     ///
     /// # Errors
     /// The first error of a partition.
@@ -186,7 +187,7 @@ impl Client {
         }))
     }
 
-    /// Ends the open transaction of a transactional id, by taking its producer id away.
+    /// Fences the producer of a transactional id with InitProducerId, which ends its open transaction.
     ///
     /// # Errors
     /// The coordinator's error.
@@ -204,8 +205,8 @@ impl Client {
     }
 }
 
-/// Returns the error of a partition in a DescribeProducers response. Without a fixed broker, a new leader can
-/// be asked.
+/// Checks the error code of a partition in a DescribeProducers response. `NOT_LEADER_OR_FOLLOWER` is
+/// retriable only if the caller did not choose a broker, because the retry can then go to the new leader.
 fn producers_error(at: &TopicPartition, code: i16, broker: Option<NodeId>) -> Result<(), Error> {
     let retriable: &[ErrorCode] = match broker {
         Some(_) => &[ErrorCode::UNKNOWN_TOPIC_OR_PARTITION],

@@ -1,11 +1,12 @@
-//! The headers of a dead letter.
+//! Parses the headers of a dead letter.
 
 use ottla_records::RecordView;
 
-/// The record that a dead letter stands for. Its producer may have forged all of this.
+/// The original record of a dead letter. All fields are untrusted, because the dead letter's producer may
+/// have forged them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Origin<'a> {
-    /// The share group that has given up. Empty if the dead letter names none.
+    /// The share group that failed to process the record. Empty if the dead letter names none.
     pub group: &'a str,
     /// Topic of the record.
     pub topic: &'a str,
@@ -13,17 +14,17 @@ pub struct Origin<'a> {
     pub partition: i32,
     /// Offset of the record.
     pub offset: i64,
-    /// The record with its own headers. `None` unless the dead letter has a whole copy.
+    /// The record with its original headers. `None` unless the dead letter contains a complete copy.
     pub copy: Option<RecordView<'a>>,
 }
 
-/// Maximum length of a topic's name in bytes. A record with a longer one is no dead letter.
+/// Maximum length of a topic name in bytes. A record that names a longer one is not a dead letter.
 const MAX_TOPIC: usize = 249;
 
 impl<'a> Origin<'a> {
-    /// Returns `None` if the record is no dead letter.
+    /// Returns `None` if the record is not a dead letter.
     pub fn of(letter: &RecordView<'a>) -> Option<Self> {
-        // The broker's headers come last, so those of the job's producer never count.
+        // The broker appends its headers last. Only those count, not any that the original producer has set.
         let own = letter.headers.enumerate().filter(|(_, header)| !header.key.starts_with(b"__dlq."));
         let own = own.last().map_or(0, |(index, _)| index + 1);
         let mut added = letter.headers;
@@ -31,7 +32,7 @@ impl<'a> Origin<'a> {
         let header = |key: &str| {
             str::from_utf8(added.filter(|header| header.key == key.as_bytes()).last()?.value?).ok()
         };
-        // A dead letter has the key and the value only if its group copies them.
+        // A dead letter contains the key and the value only if its group is configured to copy them.
         let has_content = letter.key.is_some() || letter.value.is_some();
         let is_whole = has_content && header("__dlq.ottla.omitted").is_none();
         Some(Self {

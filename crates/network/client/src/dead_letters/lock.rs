@@ -1,4 +1,7 @@
-//! Lets one run at a time change the progress. That run is the leader of the classic group that stores it.
+//! A lock that lets only one resend or discard run change the progress at a time.
+//!
+//! The lock is the leadership of the classic group whose offsets store the progress. If the holder crashes,
+//! its session timeout releases the lock.
 
 use ottla_codec::{
     StrBytes,
@@ -11,14 +14,14 @@ use ottla_types::ErrorCode;
 
 use crate::{Client, Error, To, text};
 
-/// The protocol of the member. Its type is not `consumer`, so tools expect no assignment.
+/// Protocol type and name of the member. It is not `consumer`, so that tools do not expect an assignment.
 const PROTOCOL: &str = "ottla-resend";
-/// Milliseconds after its last commit for which a run that has crashed keeps other runs out.
+/// Session timeout in milliseconds: how long after its last commit a crashed run still holds the lock.
 const SESSION_MS: i32 = 60_000;
-/// The version of all requests. In it, a join needs no member id.
+/// The version of all requests. In this version, JoinGroup does not require a member id.
 const VERSION: i16 = 2;
 
-/// The membership of a run.
+/// The group membership of the run that holds the lock.
 pub(super) struct Lock {
     pub member: StrBytes,
     pub generation: i32,
@@ -32,7 +35,8 @@ impl Lock {
         if client.call_in(VERSION, to, describe).await?.groups.iter().any(|it| !it.members.is_empty()) {
             return Ok(None);
         }
-        // The leader never joins again, so a run that has also passed the check cannot replace it.
+        // Another run may also have passed the check above. It cannot replace the leader, because the leader
+        // never rejoins and the rebalance does not time out.
         let join = JoinGroupRequest::default()
             .with_group_id(text(group).into())
             .with_session_timeout_ms(SESSION_MS)
@@ -50,13 +54,14 @@ impl Lock {
             .with_generation_id(lock.generation)
             .with_member_id(lock.member.clone());
         match client.call_in(VERSION, to, sync).await {
-            // The other run has left. A member may still commit during that rebalance.
+            // A rebalance means that a competing run has joined and left. A member may still commit during
+            // it.
             Err(error) if error.code() != ErrorCode::REBALANCE_IN_PROGRESS => Err(error),
             _ => Ok(Some(lock)),
         }
     }
 
-    /// Leaves the group. After an error, the session ends by itself.
+    /// Leaves the group. Errors are ignored, because the session expires anyway.
     pub(super) async fn release(self, client: &Client, group: &str) {
         let leave =
             LeaveGroupRequest::default().with_group_id(text(group).into()).with_member_id(self.member);

@@ -1,14 +1,14 @@
-//! Sets of offsets: those that a user selects, and those that no longer wait.
+//! Sets of offsets: those that a user selects, and those that were already resent or discarded.
 
 use std::{fmt, ops::Range, str::FromStr};
 
 use ottla_types::SharedSort as _;
 
-/// Maximum bytes of the ranges in a note. With its leader epoch, the note fits into the default of
-/// `offset.metadata.max.bytes`. More gaps are refused.
+/// Maximum size in bytes of the ranges in an offset commit's metadata (the note). Together with the leader
+/// epoch, this fits the default `offset.metadata.max.bytes`. A set with more gaps is refused.
 const MAX_NOTE: usize = 4080;
 
-/// Offsets of a topic, written as `0:5,0:10-19,2:100-,3`. The empty selection has all offsets.
+/// Offsets of a topic, written as `0:5,0:10-19,2:100-,3`. An empty selection means all offsets.
 #[derive(Clone, Debug, Default)]
 pub struct Selection(pub(super) Vec<(i32, Range<i64>)>);
 
@@ -24,7 +24,7 @@ impl FromStr for Selection {
             Some((partition.parse().ok().filter(|index| *index >= 0)?, offsets))
         };
         let entries = text.split(',').map(str::trim).map(entry).collect::<Option<_>>();
-        entries.map(Self).ok_or("write partitions with their offsets, such as 0:5,0:10-19,2:100-,3")
+        entries.map(Self).ok_or("expected partitions with offsets, such as 0:5,0:10-19,2:100-,3")
     }
 }
 
@@ -50,12 +50,12 @@ impl Selection {
     }
 }
 
-/// The offsets of a partition that no longer wait, sorted.
+/// The offsets of a partition that were resent or discarded, as sorted ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Handled(Vec<Range<i64>>);
 
 impl Handled {
-    /// Reads a committed offset with its note, for a partition that has the offsets `span`.
+    /// Decodes a committed offset and its metadata, for a partition whose log covers `span`.
     pub(super) fn decode(offset: i64, note: &str, span: &Range<i64>) -> Self {
         let later = note.split(',').filter_map(|entry| {
             let (start, length) = entry.split_once('+')?;
@@ -66,7 +66,8 @@ impl Handled {
         Self(merged(all.map(|one| one.start..one.end.min(span.end)).collect()))
     }
 
-    /// Returns the first offset that waits, and a note with the later ranges as `distance+length`.
+    /// Returns the offset to commit, which is the first one not yet handled, and metadata that lists the
+    /// handled ranges after it as `distance+length`.
     pub(super) fn encode(&self) -> (i64, String) {
         let offset = self.0.first().filter(|first| first.start == 0).map_or(0, |first| first.end);
         let later = self.0.iter().filter(|one| one.start > 0);
@@ -74,13 +75,13 @@ impl Handled {
         (offset, later.collect::<Vec<_>>().join(","))
     }
 
-    /// Returns the set with further offsets, unless its note would be too long.
+    /// Returns the set with `offsets` added, or `None` if its metadata would be too long.
     pub(super) fn with(&self, offsets: Range<i64>) -> Option<Self> {
         let all = Self(merged(self.0.iter().cloned().chain([offsets]).collect()));
         (all.encode().1.len() <= MAX_NOTE).then_some(all)
     }
 
-    /// Returns the parts of `wanted` that still wait.
+    /// Returns the parts of `wanted` that are not yet handled.
     pub(super) fn gaps(&self, mut wanted: Range<i64>) -> Vec<Range<i64>> {
         let mut gaps = Vec::new();
         for one in &self.0 {

@@ -1,4 +1,9 @@
-//! Reads and stores which dead letters no longer wait. They are the committed offsets of a consumer group.
+//! Reads and stores which dead letters were resent or discarded.
+//!
+//! The progress is stored as the committed offsets of a consumer group. The metadata of each commit has the
+//! form `ranges@epoch`: the handled ranges beyond the committed offset, and the partition's leader epoch. If
+//! the log was later truncated, the epoch shows which offsets now belong to new records that were never
+//! handled.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -13,15 +18,15 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use super::{Handled, ResendError, cannot, lock::Lock, read};
 use crate::{Client, Error, Spec, To, text};
 
-/// Time for which the progress is kept, in milliseconds: a century. It is deleted with its topic.
+/// Retention of the committed offsets in milliseconds: a century. They are deleted together with their topic.
 const RETENTION_MS: i64 = 100 * 365 * 86_400_000;
-/// The last version of OffsetCommit in which a client chooses that time.
+/// The last version of OffsetCommit in which the client can set the retention.
 const COMMIT_VERSION: i16 = 4;
 
-/// A partition of the topic with the dead letters.
+/// A partition of the dead letter topic.
 pub(super) struct Part {
     pub offsets: Range<i64>,
-    /// The leader epoch in which the log had these offsets. A later leader may give them to other records.
+    /// The leader epoch at which these offsets were read. A later leader may reuse them for other records.
     epoch: i32,
     pub handled: Handled,
 }
@@ -31,7 +36,7 @@ pub(super) struct Progress<'a> {
     client: &'a Client,
     /// Id of the consumer group.
     group: String,
-    /// Its offsets and notes, as they were read.
+    /// The group's committed offsets and their metadata, as first read.
     stored: BTreeMap<TopicPartition, (i64, String)>,
     pub parts: BTreeMap<TopicPartition, Part>,
     lock: Option<Lock>,
@@ -42,7 +47,8 @@ impl<'a> Progress<'a> {
         let unreadable = |error| cannot(format!("read the topic {topic}"))(error);
         let leaders = read::leaders(client, topic).await.map_err(unreadable)?;
         let group = format!("{RESEND_PREFIX}{queue}");
-        // The ends are read after the progress, so that they cut off nothing that another run has just sent.
+        // Read the end offsets after the progress, so that they cover everything that another run has just
+        // resent.
         let stored = stored(client, &group).await?;
         let starts = client.offsets_at(leaders.clone(), Spec::EARLIEST).await;
         let ends = client.offsets_with_epochs(leaders.clone(), Spec::LATEST).await;
@@ -64,7 +70,7 @@ impl<'a> Progress<'a> {
         Ok(Self { client, group, stored, parts, lock: None })
     }
 
-    /// Keeps other runs out until [`unlock`](Self::unlock), which must also follow an error.
+    /// Locks out other runs until [`unlock`](Self::unlock), which must be called even if this fails.
     pub(super) async fn lock(&mut self) -> Result<(), ResendError> {
         let lock = Lock::take(self.client, &self.group).await.map_err(self.unstored())?;
         self.lock = lock;
@@ -80,7 +86,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Returns the progress of a partition with these further offsets, if it can be stored.
+    /// Returns the progress of a partition with `offsets` added, or an error if that is too large to store.
     pub(super) fn with(&self, at: &TopicPartition, offsets: Range<i64>) -> Result<Handled, ResendError> {
         self.parts[at].handled.with(offsets).ok_or_else(|| ResendError::Scattered(at.clone()))
     }
@@ -99,7 +105,8 @@ impl<'a> Progress<'a> {
     /// Stores the progress of a partition, which also renews the lock.
     pub(super) async fn store(&self, at: &TopicPartition) -> Result<(), ResendError> {
         let stored = match self.commit(at, self.lock.as_ref()).await {
-            // A slow cluster has outlasted the lock. The next commit fails only if another run has it now.
+            // The session expired because the cluster was slow. A commit without a member fails only if
+            // another run has taken the lock since.
             Err(error) if error.code() == ErrorCode::UNKNOWN_MEMBER_ID => self.commit(at, None).await,
             stored => stored,
         };
@@ -136,7 +143,7 @@ async fn stored(
     Ok(stored.into_iter().map(|(at, (committed, note))| (at, (committed.offset, note))).collect())
 }
 
-/// Returns the offset from which a log has only records of later leader epochs (KIP-320), if it is known.
+/// Returns the end offset of a leader epoch (KIP-320), if it is known. Later records belong to later epochs.
 async fn end_of(
     client: &Client,
     at: &TopicPartition,

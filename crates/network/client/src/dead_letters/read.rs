@@ -1,4 +1,4 @@
-//! Reads one partition step by step, within the caller's limits.
+//! Reads a partition one fetch at a time, within the caller's limits.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -9,11 +9,11 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use super::{ResendError, cannot};
 use crate::{Client, Error, FetchOptions, Found, Position, Spec, scan_records, scan_skipped};
 
-/// Size of a fetch in bytes. A larger batch still comes whole.
+/// Size of a fetch in bytes. A larger batch is still returned in full.
 const FETCH_BYTES: i32 = 256 << 10;
-/// Longest wait for records that must come from the bucket, in milliseconds. Then the fetch is repeated.
+/// Maximum wait of a fetch in milliseconds, for records in remote storage. After that, the fetch is retried.
 const WAIT_MS: i32 = 500;
-/// Bytes that each record counts besides its own, so that tiny records reach the limits, too.
+/// Bytes added to the size of each record, so that the byte limits also bound the number of tiny records.
 const RECORD_COST: usize = 128;
 
 /// The caller's connections and limits.
@@ -23,13 +23,13 @@ pub struct Access<'a> {
     pub client: &'a Client,
     /// Sends the fetches. It may limit the size of responses.
     pub fetcher: &'a Client,
-    /// Maximum size of a decompressed record in bytes. A larger one is not sent.
+    /// Maximum size of a decompressed record in bytes. A larger record is not resent.
     pub record_limit: usize,
-    /// True if the work must end soon.
+    /// Returns true if the work should stop as soon as possible.
     pub stops: &'a dyn Fn() -> bool,
 }
 
-/// An offset with a record.
+/// A record that was read, or that was skipped because of its size.
 pub(super) struct Seen<'a> {
     pub offset: i64,
     pub bytes: usize,
@@ -55,9 +55,12 @@ impl<'a> Reader<'a> {
         Ok(self.leaders.get(at).copied())
     }
 
-    /// Passes the records of one fetch to `each`, until it refuses one. Moves the start of `offsets` behind
-    /// the accepted and the missing records. False if the caller stops, or an open transaction is in the way.
-    /// `is_committed` is for dead letters, whose offsets must not be beyond the partition's end.
+    /// Passes the records of one fetch to `each` until it returns false, and advances the start of `offsets`
+    /// past the accepted records and past offsets that have no record. Returns false if the caller wants to
+    /// stop, or if an open transaction blocks the read.
+    ///
+    /// `is_committed` selects `read_committed`. It is used for the dead letter topic, where an offset beyond
+    /// the end of the partition is an error.
     pub(super) async fn step(
         &mut self,
         at: &TopicPartition,
@@ -130,7 +133,8 @@ impl<'a> Reader<'a> {
         let found = self.access.fetcher.fetch(leader, from, options).await?.pop();
         let (_, data) = found.ok_or_else(|| temporary(ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;
         Error::check(data.error_code, None).map_err(Error::retriable_if_temporary)?;
-        // The high watermark of a new leader can be below the end that its predecessor has told (KIP-207).
+        // A new leader's high watermark can be below the end offset that the previous leader reported
+        // (KIP-207).
         if offset >= data.high_watermark {
             let ends = self.access.client.offsets_at(vec![(at.clone(), leader)], Spec::LATEST).await;
             if is_committed || !ends[at].is_ok_and(|end| end <= offset) {

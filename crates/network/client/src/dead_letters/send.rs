@@ -1,4 +1,7 @@
-//! Writes the records of dead letters to their partitions, one chunk after the other.
+//! Resends the records of dead letters to their original partitions.
+//!
+//! The work is done in chunks: read some dead letters, fetch the original records of those that have no copy,
+//! produce the records, and store the progress.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -11,33 +14,33 @@ use ottla_types::{Clock, ErrorCode, FirstFew, TopicPartition};
 use super::{DeadLetters, Origin, ResendError, Seen, Selection, cannot};
 use crate::{ProduceOptions, Producer};
 
-/// Bytes of records after which a chunk ends. After a crash, one chunk may be sent twice.
+/// Size of a chunk in bytes of records. After a crash, one chunk may be sent twice.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Milliseconds that a record may seem newer than its dead letter. A newer one is another record, for
-/// example in a topic that was made anew.
+/// How much newer than its dead letter an original record may be, in milliseconds. A newer one is assumed to
+/// be a different record, for example in a topic that was recreated.
 const CLOCK_SKEW_MS: i64 = 60_000;
-/// Bytes of a record that topics take by default. A larger record is always compressed.
+/// The default maximum record size of a topic, in bytes. A larger record is always compressed.
 const PLAIN_BYTES: usize = 1 << 20;
 const OPTIONS: ProduceOptions = ProduceOptions { acks_all: true, timeout_ms: 10_000, topic_id: None };
-/// Errors that refuse a batch for its content. Nothing was written then.
+/// Errors that reject a batch because of its content. They guarantee that nothing was written.
 const REFUSALS: [ErrorCode; 3] =
     [ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::RECORD_LIST_TOO_LARGE, ErrorCode::INVALID_RECORD];
 
-/// Reason why a dead letter keeps waiting.
+/// Reason why a dead letter cannot be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows its meaning")]
 pub enum Obstacle {
     #[error("the headers name a partition that the group does not read, or that ACLs hide from you")]
     Foreign,
     #[error(
-        "the dead letter has no whole copy of its record. Unless that record's topic was recreated or has lost \
-         records, trust the offsets (--trust-offsets) to read it there"
+        "the dead letter has no complete copy of its record. Use --trust-offsets to read the record from \
+         its original offset, unless that topic was recreated or has lost records"
     )]
     NoCopy,
-    #[error("the dead letter has no whole copy, and its topic no longer has the record")]
+    #[error("the dead letter has no complete copy, and the original topic no longer has the record")]
     Gone,
     #[error(
-        "the record at the old offset is newer than its dead letter: the topic was made anew, or the \
+        "the record at the original offset is newer than its dead letter: the topic was recreated, or the \
          producer's clock is ahead. If it is the right record, write a copy in the console"
     )]
     Newer,
@@ -54,12 +57,13 @@ pub struct Outcome {
     pub sent: usize,
     /// Number of dead letters that cannot be sent.
     pub left: usize,
-    /// The first of those for each reason, as `partition:offset`.
+    /// The first few of those dead letters for each reason, as `partition:offset`.
     pub obstacles: BTreeMap<Obstacle, FirstFew>,
-    /// The offsets that the run has not reached, if it has ended early. After a run with `again`, the stored
-    /// progress does not show them.
+    /// The offsets that the run did not reach, if it ended early. After a run with `again`, they cannot be
+    /// derived from the stored progress.
     pub rest: Option<Selection>,
-    /// True if the progress may lack the last records that were written.
+    /// True if the stored progress may not include the last records written, so that another run would repeat
+    /// them.
     pub may_repeat: bool,
     /// The error that has ended the run.
     pub error: Option<ResendError>,
@@ -72,7 +76,7 @@ struct Letter {
 }
 
 enum Content {
-    /// The record is only at this offset of its partition.
+    /// The dead letter has no copy, so the record must be fetched from this partition and offset.
     Wanted(TopicPartition, i64),
     /// A batch with only the record.
     Ready(TopicPartition, Batch),
@@ -90,7 +94,7 @@ struct Run<'a, 'r> {
     clock: &'r dyn Clock,
     producers: BTreeMap<TopicPartition, Producer<'a>>,
     outcome: Outcome,
-    /// The partition and offset after the last dead letter that the run has sent or left.
+    /// The partition and offset after the last dead letter that the run has resent or skipped.
     next: (i32, i64),
 }
 
@@ -122,7 +126,7 @@ impl Run<'_, '_> {
 
     async fn send_all(&mut self, progress: &mut dyn FnMut(&Outcome)) -> Result<(), ResendError> {
         self.letters.progress.lock().await?;
-        // A cluster that cannot store the progress must fail before the first record.
+        // If the progress cannot be stored, fail before any record is resent.
         self.letters.progress.store_all().await?;
         for (at, mut offsets) in self.letters.chosen.clone() {
             while !offsets.is_empty() {
@@ -180,7 +184,8 @@ impl Run<'_, '_> {
         Ok(Some(chunk))
     }
 
-    /// Checks the partitions, and reads the wanted records while they fit. False if the run must end.
+    /// Checks that the target partitions exist, and fetches the original records until the chunk is full.
+    /// Returns false if the run must end.
     async fn complete(&mut self, chunk: &mut [Letter]) -> Result<bool, ResendError> {
         for letter in &mut *chunk {
             if let Content::Wanted(to, _) | Content::Ready(to, _) = &letter.content
@@ -198,7 +203,8 @@ impl Run<'_, '_> {
         Ok(true)
     }
 
-    /// Reads the record of the first dead letter, and those of later ones that come with the same fetch.
+    /// Fetches the original record of the first dead letter, and those of later ones that arrive in the same
+    /// fetch.
     async fn read_originals(
         &mut self,
         letters: &mut [Letter],
@@ -229,7 +235,7 @@ impl Run<'_, '_> {
             }
             has_room
         };
-        // By default, a group also gets the records of open and aborted transactions.
+        // By default, a share group also receives the records of open and aborted transactions.
         let goes_on = self.letters.reader.step(&at, &mut offsets, false, &mut fill).await?;
         for (_, index) in wanted.range(..offsets.start) {
             letters[*index].content = Content::Left(Obstacle::Gone);
@@ -237,8 +243,8 @@ impl Run<'_, '_> {
         Ok(goes_on)
     }
 
-    /// Sends the dead letters of `offsets`, and marks them with the other records between them. False if
-    /// the run must end.
+    /// Resends the dead letters in `offsets` and marks them as handled, along with unrelated records between
+    /// them. Returns false if the run must end.
     async fn send_chunk(
         &mut self,
         at: &TopicPartition,
@@ -258,7 +264,8 @@ impl Run<'_, '_> {
                 Content::Ready(to, first) => {
                     let is_plain = first.bytes.len() <= PLAIN_BYTES;
                     let handled = self.letters.progress.with(at, offsets.start..end)?;
-                    // The producer may have compressed a record, so that it fits.
+                    // The original record may have fit the topic's limit only because it was compressed, so
+                    // fall back to compression.
                     if (is_plain && self.write(to, letters, Codec::None).await?)
                         || (letters.len() == 1 && self.write(to, letters, Codec::Gzip).await?)
                     {
@@ -285,7 +292,7 @@ impl Run<'_, '_> {
         self.outcome.obstacles.entry(why).or_default().push(format!("{}:{}", at.partition, letter.offset));
     }
 
-    /// Writes one batch. False if the topic refuses its content.
+    /// Writes one batch. Returns false if the topic rejects its content.
     async fn write(
         &mut self,
         to: &TopicPartition,
@@ -309,14 +316,15 @@ impl Run<'_, '_> {
     }
 }
 
-/// Copies a record into a batch. A list of millions of empty headers would be much larger.
+/// Copies a record into its own batch. A decoded copy could be far larger, for example with millions of empty
+/// headers.
 fn owned(record: &RecordView<'_>) -> Batch {
     let mut batch = BatchBuilder::with_capacity(record.offset, record.size() + 32);
     batch.append_copy(record);
     Batch::parse(&batch.build(), 0).expect("a new batch is valid")
 }
 
-/// Returns a batch with the records. They get a new timestamp, so that their retention begins anew.
+/// Combines the records into one batch. They get a new timestamp, so that their retention period restarts.
 fn joined(letters: &[Letter], timestamp: i64) -> BatchBuilder {
     let mut all = BatchBuilder::new(0);
     for (offset, letter) in (0..).zip(letters) {

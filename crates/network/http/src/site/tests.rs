@@ -1,4 +1,4 @@
-//! The rule for logins, for each kind of listener.
+//! Tests of the authentication rule, for each kind of listener.
 
 use ottla_config::{FileText, Inputs, load};
 
@@ -42,7 +42,7 @@ fn is_open_only_when_there_are_neither_logins_nor_acls() {
     let acls = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     for (inner, more) in [("PLAINTEXT", acls), ("SSL", CERTIFICATES), ("SASL_SSL", "")] {
         let why = entrances(&broker("PLAINTEXT", inner, more), None).expect_err("closed");
-        assert!(why.contains("clients of CLIENTS do not log in"), "{why}");
+        assert!(why.contains("clients of CLIENTS do not authenticate"), "{why}");
         let remedy =
             if inner == "SASL_SSL" { "web.login.listener to INNER." } else { "add a listener with SASL." };
         assert!(why.ends_with(remedy), "{why}");

@@ -1,4 +1,6 @@
-//! Decides when a [`Peer`] connects. The setup of a connection outlives the request that began it.
+//! Decides when a [`Peer`] connects, with backoff after failures.
+//!
+//! Connection setup runs in its own task, so it continues even if the request that started it times out.
 
 use std::{
     hash::{BuildHasher, RandomState},
@@ -15,9 +17,9 @@ use tokio::{
 
 use super::{Inner, Peer, PeerError, link::Link, lost_name, setup::Setup};
 
-/// Maximum of the growing time limit for a setup, unless the options have another one. Kafka has the same.
+/// Default maximum of the setup timeout, which grows after each failure. Same as in Kafka.
 const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(30);
-/// Maximum random change of a backoff, in percent. Kafka has the same.
+/// Maximum jitter of the backoff, in percent. Same as in Kafka.
 const JITTER_PERCENT: u8 = 20;
 
 /// The attempts to connect since the last success.
@@ -59,7 +61,7 @@ impl Inner {
         *attempts = Attempts::default();
         options.security.succeeded();
         target.succeeded();
-        // A shortcut needs no name.
+        // A shortcut bypasses DNS.
         if options.shortcut.is_none() {
             lost_name::check(&options.network, target);
         }

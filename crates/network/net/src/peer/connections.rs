@@ -22,13 +22,13 @@ pub struct Connections<K> {
 }
 
 impl<K: Eq + Hash> Connections<K> {
-    /// Creates the set without any connection. All connections together keep buffers of `buffer_bytes` at
-    /// most for large answers. Further buffers are freed after use.
+    /// Creates an empty set. Its connections share a pool that keeps at most `buffer_bytes` of buffers for
+    /// large responses; any more are freed after use.
     pub fn new(options: PeerOptions, buffer_bytes: usize) -> Self {
         Self { options, buffers: BufferPool::new(buffer_bytes), peers: Mutex::default() }
     }
 
-    /// Returns the pool of the buffers for large answers.
+    /// Returns the buffer pool for large responses.
     pub fn buffers(&self) -> &Arc<BufferPool> {
         &self.buffers
     }
@@ -59,8 +59,8 @@ impl<K: Eq + Hash> Connections<K> {
         }
     }
 
-    /// Returns a new connection without a key. Use it for a request whose answer takes long, because answers
-    /// of one connection come in order.
+    /// Returns a new connection without a key. Use it for a slow request, which would otherwise delay all
+    /// later responses on a shared connection.
     pub fn separate(&self, id: Option<PeerId>, host: &str, port: u16) -> Peer {
         Peer::with_pool(id, host, port, self.options.clone(), self.buffers.clone())
     }

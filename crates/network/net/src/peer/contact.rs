@@ -1,4 +1,4 @@
-//! A connection to another node that shows whether the node is alive.
+//! A connection to another node that is used only to detect whether the node is alive.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,9 +11,9 @@ use crate::BufferPool;
 /// Longest response to a probe that is read, in bytes. Kafka 4.4 answers with less than 1 KiB.
 const MAX_ANSWER: usize = 64 << 10;
 
-/// Connects to an address to learn whether a process listens there. Sends nothing but the handshake of TLS.
-/// `within` limits the lookup, and the attempt at each IP address. Without an `id`, a failure is not reported
-/// to the operator.
+/// Connects to an address to find out whether a process is listening there. Sends nothing except the TLS
+/// handshake. `within` limits the DNS lookup, and the attempt at each IP address. Without an `id`, a failure
+/// is not reported to the operator.
 ///
 /// # Errors
 /// The error of the operating system or of TLS, or `TimedOut`. `ConnectionReset` means that the peer accepted
@@ -47,8 +47,8 @@ pub struct Contact {
     link: Link,
     target: Arc<Target>,
     options: PeerOptions,
-    /// True until the identity is checked and this node has logged in. Before a login, Kafka answers only one
-    /// probe.
+    /// True until the peer's identity is checked and this node has authenticated. Kafka answers only one
+    /// probe before authentication.
     needs_greeting: bool,
 }
 
@@ -58,17 +58,19 @@ impl Contact {
         self.link.socket
     }
 
-    /// Returns when the other node has closed the connection, or has sent something that was not asked for.
+    /// Completes when the other node closes the connection, or sends unsolicited data.
     pub async fn lost(&self) {
         self.link.lost().await;
     }
 
-    /// True if the other machine has closed the connection in order. A firewall resets a connection instead.
+    /// True if the other machine has closed the connection in an orderly way. A firewall would reset it
+    /// instead.
     pub fn was_closed_by_peer(&self) -> bool {
         self.link.meter.has_read_the_end()
     }
 
-    /// Returns when the connection should be replaced, because the other node limits its lifetime (KIP-368).
+    /// Completes when the connection should be replaced, because the other node limits its lifetime
+    /// (KIP-368).
     pub async fn expired(&self) {
         match self.link.renewal() {
             Some(at) => sleep_until(at).await,
@@ -76,14 +78,14 @@ impl Contact {
         }
     }
 
-    /// Sends a small request and returns when it is answered. A response shows that the other process is
-    /// alive and serves requests. The request is ApiVersions version 0, which every Kafka broker answers. The
-    /// first call checks the node's identity and logs in instead, if that is needed. A caller that drops the
-    /// future must drop the connection, too.
+    /// Sends a small request and waits for the response, which shows that the other process is alive and
+    /// serving requests. The request is ApiVersions version 0, which every Kafka broker answers. If
+    /// necessary, the first call checks the node's identity and authenticates instead. A caller that drops
+    /// the future must also drop the connection.
     ///
     /// # Errors
-    /// [`PeerError`] if there is no response. After [`PeerError::Refused`], the other node is alive, but does
-    /// not accept this node's login.
+    /// [`PeerError`] if there is no response. [`PeerError::Refused`] means that the other node is alive, but
+    /// rejects this node's credentials.
     pub async fn probe(&mut self) -> Result<(), PeerError> {
         self.ask().boxed().await.inspect_err(|_| self.target.failed(&self.options))?;
         self.target.succeeded();

@@ -1,4 +1,4 @@
-//! Requests and responses without their types, so that the code that waits is compiled only once.
+//! Type-erased requests and responses, so that the async code that sends them is compiled only once.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Requests of a node over a faulty network: slow DNS, wrong and silent addresses, slow and paused peers.
+//! Tests of requests over an unreliable network: slow DNS, wrong and unresponsive addresses, slow and paused
+//! peers.
 
 use std::sync::{
     atomic::{AtomicUsize, Ordering},
@@ -32,7 +33,7 @@ const WANTED: NodeId = 2;
 /// Longest wait for a result. After it, the test fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The behaviour of a simulated node.
+/// The behavior of a simulated node.
 #[derive(Clone, Copy, Default)]
 struct Node {
     /// `None` if the node does not check its identity.
@@ -79,7 +80,7 @@ fn address(index: u8) -> SocketAddr {
     ([127, 0, 0, index + 1], 0).into()
 }
 
-/// Starts nodes with one port, and returns the port. Each node answers at the [`address`] of its index.
+/// Starts nodes that share one port, and returns the port. Each node answers at the [`address`] of its index.
 async fn start(nodes: Vec<Node>) -> u16 {
     let listener = TcpListener::bind("0.0.0.0:0").await.expect("a port");
     let port = listener.local_addr().expect("bound").port();
@@ -93,7 +94,7 @@ async fn start(nodes: Vec<Node>) -> u16 {
     port
 }
 
-/// Returns a peer whose name `resolve` looks up. `resolve` gets the number of earlier lookups.
+/// Returns a peer whose host name is resolved by `resolve`, which receives the number of earlier lookups.
 fn named(port: u16, resolve: impl Fn(usize) -> Vec<SocketAddr> + Send + Sync + 'static) -> Peer {
     let lookups = AtomicUsize::new(0);
     let mut network = Network::new("cluster".into(), Arc::default());

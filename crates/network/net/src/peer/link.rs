@@ -1,4 +1,5 @@
-//! One connection to a peer. Its task writes requests and distributes the responses.
+//! One connection to a peer. Its task writes the requests, and hands each response to the caller that waits
+//! for it.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -43,8 +44,8 @@ const IN_FLIGHT: usize = 1024;
 /// Size in bytes of the read buffer for small responses.
 const READ: usize = 8 << 10;
 
-/// Share of a connection's lifetime after which new requests use a new connection. The peer closes the old
-/// one at the end of its lifetime (KIP-368).
+/// Fraction of a connection's SASL session lifetime after which new requests use a new connection, because
+/// the peer closes the old one when the session expires (KIP-368).
 const RENEWAL: f64 = 0.8;
 
 type Answer = Result<Bytes, PeerError>;
@@ -75,14 +76,14 @@ struct Waiting {
 #[derive(Default)]
 struct InFlight(Mutex<VecDeque<Waiting>>);
 
-/// An open connection with known versions.
+/// An open connection, with the API versions that the peer supports.
 pub(super) struct Link {
     /// The address that was reached.
     pub(super) socket: SocketAddr,
     pub(super) meter: Meter,
     /// The peer's broker epoch when the connection was made.
     pub(super) epoch: Option<i64>,
-    /// True if the peer has surely checked that it is the wanted node.
+    /// True if the peer is known to have verified that it is the intended node.
     pub(super) is_verified: bool,
     refusals: Mutex<Refusals>,
     /// True if new requests need another connection, because this one may have reached the wrong node.
@@ -90,14 +91,16 @@ pub(super) struct Link {
     outgoing: mpsc::Sender<Outgoing>,
     correlation_ids: AtomicI32,
     versions: HashMap<i16, (i16, i16)>,
-    /// The peer's name for the warning about a private API. That warning takes it, so it is logged once.
+    /// The peer's name for the warning about an incompatible private API. The warning takes the value, so it
+    /// is logged only once.
     name: Mutex<Option<String>>,
     /// Time from which new requests need another connection, because the peer limits its lifetime.
     renew: Option<Instant>,
     closed: watch::Sender<bool>,
     metrics: Arc<Channel>,
-    /// The connection before this one. The peer would take its end for the end of this node, until a request
-    /// has come over the new connection. So it stays open until the first response.
+    /// The previous connection, which stays open until the first response arrives on this one. Until the peer
+    /// has received a request on the new connection, it would interpret the close of the old one as the exit
+    /// of this node.
     previous: Mutex<Option<Arc<Self>>>,
 }
 
@@ -138,7 +141,7 @@ impl Link {
         }
     }
 
-    /// Agrees on versions, and lets the peer check that it is the wanted node.
+    /// Negotiates API versions, and lets the peer verify that it is the intended node.
     pub(super) async fn greet(&mut self, target: &Target, options: &PeerOptions) -> Result<(), PeerError> {
         let expected = options.network.cluster_id.as_deref().zip(target.id.map(PeerId::node));
         let answer = negotiate(self, &options.client_id, expected).await;
@@ -147,7 +150,8 @@ impl Link {
         }
         let apis = answer?.api_keys;
         self.versions = apis.iter().map(|one| (one.api_key, (one.min_version, one.max_version))).collect();
-        // KIP-1242 is about brokers. Before a login, another part of Kafka answers ApiVersions.
+        // KIP-1242 covers only brokers, and before SASL authentication a different part of Kafka answers
+        // ApiVersions.
         self.is_verified = matches!(target.id, Some(PeerId::Broker(_)))
             && options.security.login.is_none()
             && self.agree(api::API_VERSIONS, IDENTITY_VERSION..=i16::MAX).is_ok();
@@ -170,14 +174,15 @@ impl Link {
         Ok(())
     }
 
-    /// True if the link takes new requests.
+    /// True if the connection accepts new requests.
     pub(super) fn is_open(&self) -> bool {
         let is_valid = self.renew.is_none_or(|renew| Instant::now() < renew);
         let is_suspect = self.is_suspect.load(Ordering::Relaxed);
         is_valid && !is_suspect && !*self.closed.borrow() && !self.outgoing.is_closed()
     }
 
-    /// Marks the latest response as a refusal. True if the link takes no new requests because of that.
+    /// Marks the latest response as one that a wrong node would send. Returns true if such responses have
+    /// persisted, in which case the connection accepts no new requests.
     pub(super) fn refused(&self) -> bool {
         let is_lasting = self.refusals.lock().refused(Instant::now());
         self.is_suspect.fetch_or(is_lasting, Ordering::Relaxed);
@@ -189,13 +194,13 @@ impl Link {
         self.previous.lock().take();
     }
 
-    /// Keeps the connection before this one open until the first response over this one.
+    /// Keeps the previous connection open until the first response arrives on this one.
     pub(super) fn replaces(&self, before: Arc<Self>) {
         before.previous.lock().take();
         *self.previous.lock() = Some(before);
     }
 
-    /// Returns when the connection was closed or lost.
+    /// Completes when the connection is closed or lost.
     pub(super) async fn lost(&self) {
         self.outgoing.closed().await;
     }

@@ -17,9 +17,9 @@ use super::{PeerError, link::Link, target::Target};
 /// Maximum number of characters of a peer's error message in the log.
 const SHOWN: usize = 200;
 
-/// The source of credentials that other systems issue. `ottla-sasl-providers` has the real one.
+/// Provides credentials that external systems issue. The real implementation is in `ottla-sasl-providers`.
 pub trait Credentials: Send + Sync {
-    /// Returns a valid OAuth token. `random` varies the time at which a new token is replaced.
+    /// Returns a valid OAuth token. `random` adds jitter to the time at which a new token is refreshed.
     ///
     /// # Errors
     /// A message for the log.
@@ -32,7 +32,7 @@ pub trait Credentials: Send + Sync {
     fn ticket(&self, login: &KerberosLogin, host: &str) -> Result<Box<dyn SecurityContext>, String>;
 }
 
-/// This node's login at other nodes.
+/// The SASL credentials with which this node authenticates to other nodes.
 pub struct Login {
     /// The current settings. New connections use them.
     settings: ArcSwap<SaslLogin>,
@@ -47,7 +47,7 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Creates the login. `random` returns random numbers that nobody can predict.
+    /// Creates the authenticator. `random` must return unpredictable numbers.
     pub fn new(
         settings: Arc<SaslLogin>,
         credentials: Arc<dyn Credentials>,
@@ -56,7 +56,7 @@ impl Login {
         Self { settings: ArcSwap::new(settings), credentials, random: Mutex::new(random) }
     }
 
-    /// Uses another login for new connections.
+    /// Replaces the credentials for new connections.
     pub(super) fn replace(&self, settings: &Arc<SaslLogin>) {
         self.settings.store(settings.clone());
     }
@@ -70,7 +70,7 @@ impl Login {
     ) -> Result<Option<Duration>, PeerError> {
         let settings = self.settings.load_full();
         let mechanism = settings.mechanism().name();
-        // After version 0, tokens would have no request header.
+        // With version 0 of the handshake, SASL tokens would be sent without a request header.
         let version = version_of::<SaslHandshakeRequest>(link, 1..=1)?;
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let answer = link.ask(version, client_id, &handshake).await?;

@@ -1,6 +1,6 @@
-//! Warns if a peer answers at its last known address, while the lookups of its name fail.
+//! Warns if DNS lookups of a peer's name fail while the peer is still reachable at its last known address.
 //!
-//! The cluster still works then. But a restart of this node would lose the address.
+//! The cluster keeps working in this state, but restarting this node would lose the cached address.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,10 +12,10 @@ use super::{Network, target::Target};
 
 /// Time between two lookups of a failing name. The second failure causes the warning.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum time since the peer's last response. After this time, its name is not looked up any more.
+/// A name is no longer looked up once the peer's last response is older than this.
 const IN_USE: Duration = Duration::from_secs(60);
 
-/// Checks the lookup of a new connection. The lookup may still run.
+/// Starts watching the DNS lookup of a new connection, which may still be running.
 pub(super) fn check(network: &Arc<Network>, target: &Arc<Target>) {
     if network.cluster_id.is_some()
         && target.has_name()

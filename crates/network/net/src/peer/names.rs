@@ -1,7 +1,8 @@
-//! Looks up host names with the system's resolver, and keeps the results.
+//! Resolves host names with the system's resolver, and caches the results.
 //!
-//! A lookup outlives the attempt to connect that began it. The last good addresses serve while a lookup runs,
-//! and after it has failed.
+//! So that slow or failing DNS does not prevent connections, a lookup continues even if the connection
+//! attempt that started it ends, and the last good addresses stay in use while a lookup is running or after
+//! it has failed.
 
 use std::{
     collections::HashMap,
@@ -20,8 +21,8 @@ use tokio::{
 
 /// Minimum time between the end of a lookup and the next lookup of that name.
 pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum age of addresses that a new connection uses at once. Beyond it, the connection waits for
-/// [`QUICK_LOOKUP`].
+/// Maximum age of cached addresses that a new connection uses immediately. If they are older, it first waits
+/// up to [`QUICK_LOOKUP`] for a fresh result.
 const FRESH: Duration = Duration::from_secs(30);
 /// Longest wait for a lookup if old addresses are known. After this time, the old addresses are tried.
 const QUICK_LOOKUP: Duration = Duration::from_millis(10);
@@ -29,13 +30,13 @@ const QUICK_LOOKUP: Duration = Duration::from_millis(10);
 const MAX_THREADS: usize = 32;
 /// Maximum number of addresses of one name. Further ones are ignored.
 const MAX_ADDRESSES: usize = 16;
-/// Maximum number of kept names. Beyond it, names without a running lookup are forgotten.
+/// Maximum number of cached names. At the limit, all names without a running lookup are evicted.
 const MAX_NAMES: usize = 4096;
 
 /// Returns the addresses of a host, with any port. Blocks.
 pub(super) type Resolver = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
-/// The results of the lookups of one name.
+/// The cache entry of one name.
 #[derive(Default)]
 pub(super) struct Found {
     /// The last good addresses, in the resolver's order. Their ports have no meaning.
@@ -47,7 +48,7 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// True if a lookup must begin now.
+    /// Marks a lookup as running if one is due. Returns true if the caller must start it.
     fn begin(&mut self, now: Instant) -> bool {
         let is_due = !self.is_running && self.ended.is_none_or(|ended| now >= ended + LOOKUP_INTERVAL);
         self.is_running |= is_due;
@@ -68,7 +69,7 @@ impl Found {
     }
 }
 
-/// The host names that a process connects to.
+/// The DNS cache of a process.
 pub(super) struct Names {
     resolver: Resolver,
     threads: Arc<Semaphore>,
@@ -112,7 +113,7 @@ impl Names {
         self.refresh(host).wait_for(|found| !found.is_running).await.ok()?.error.clone()
     }
 
-    /// Begins a lookup, unless one runs or has just ended.
+    /// Starts a lookup, unless one is running or has just ended.
     pub(super) fn refresh(&self, host: &Arc<str>) -> watch::Receiver<Found> {
         let mut known = self.known.lock();
         if known.len() >= MAX_NAMES {
@@ -126,7 +127,8 @@ impl Names {
     }
 }
 
-/// Asks the resolver on a thread of its own. A blocking thread of the runtime would delay the node's stop.
+/// Calls the resolver on a dedicated thread, because a hanging lookup on one of the runtime's blocking
+/// threads would delay shutdown.
 async fn look_up(host: Arc<str>, found: watch::Sender<Found>, resolver: Resolver, threads: Arc<Semaphore>) {
     let permit = threads.acquire_owned().await;
     let results = found.clone();

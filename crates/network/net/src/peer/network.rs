@@ -1,4 +1,4 @@
-//! The knowledge that all connections of a node share: addresses of names, and the state of each peer.
+//! State that all outgoing connections of a node share: the DNS cache, and the reachability of each peer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use super::{
     target::{Target, host_and_port},
 };
 
-/// Maximum number of kept peers. Beyond it, the peers without a connection are forgotten.
+/// Maximum number of tracked peers. At the limit, peers without a connection are evicted.
 const MAX_PEERS: usize = 4096;
 
 /// The node that a connection must reach, and the kind of its listener.
@@ -74,7 +74,7 @@ type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
 #[derive(Default)]
 pub struct Network {
     pub(super) names: Names,
-    /// The names whose lookups a task checks now.
+    /// The names that a `lost_name` task is currently watching.
     pub(super) watched_names: Mutex<BTreeSet<Arc<str>>>,
     /// `None` if this process is not a node.
     pub(super) cluster_id: Option<Arc<str>>,
@@ -140,7 +140,7 @@ impl Network {
         if self.is_stopped_controller(&image, &target.address) {
             return Listing::Gone;
         }
-        // That stop may be old, so it explains only a closed port.
+        // The recorded shutdown may be old, so it explains only a closed port.
         let has_stopped = |node: &ControllerRegistration| {
             let is_meant = target.id == Some(PeerId::Controller(node.id)) || listens(&node.listeners);
             node.incarnation_id.is_nil() && is_meant
@@ -149,12 +149,13 @@ impl Network {
             return Listing::Fenced;
         }
         let Some(id) = target.id else {
-            // The connections that know the node's id report it, so that there is only one warning.
+            // Leave the report to the connections that know the node's id, so that there is only one warning.
             let is_broker = image.brokers.values().any(|broker| listens(&broker.listeners));
             let is_reported = is_broker || self.fails_with_id(&target.address);
             return if is_reported { Listing::Gone } else { Listing::Unlisted };
         };
-        // An older stop proves nothing: the node may be back, and unable to register.
+        // A shutdown from before this node reached the peer proves nothing: the peer may have restarted and
+        // be unable to register.
         let has_answered = target.history.lock().answered.is_some();
         match (id, image.broker(id.node())) {
             (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => Listing::Gone,
@@ -167,8 +168,9 @@ impl Network {
         }
     }
 
-    /// True if a controller has answered at this address, and has announced its stop. Without an answer, the
-    /// stop may be old: the controller may be back, and unable to register.
+    /// True if a controller has responded at this address and has announced its shutdown. If it never
+    /// responded, the announcement may be old, because the controller may have restarted and be unable to
+    /// register.
     fn is_stopped_controller(&self, image: &Image, address: &Address) -> bool {
         let targets = self.targets.lock();
         let stopped = image.controllers.values().filter(|controller| controller.incarnation_id.is_nil());

@@ -1,4 +1,7 @@
-//! Decides when a peer counts as unreachable, and when the operator is told.
+//! Decides when a peer counts as unreachable, and when to warn the operator.
+//!
+//! A failed request starts probes, and failures that persist become an outage. The cluster metadata is used
+//! to avoid warnings about peers that were shut down on purpose.
 
 use std::{io::ErrorKind, time::Duration};
 
@@ -6,14 +9,15 @@ use tokio::time::Instant;
 
 use super::PeerError;
 
-/// Maximum time from a failure to the next response. After this time, the peer counts as unreachable.
+/// A peer counts as unreachable if it has not responded for this long after a failure.
 const OUTAGE_AFTER: Duration = Duration::from_secs(5);
-/// Time for the restart of a peer whose clean stop the metadata does not show. After it, the warning follows.
+/// How long the warning is delayed for a peer that may be restarting, if the metadata cannot show a clean
+/// shutdown.
 const RESTART: Duration = Duration::from_secs(30);
-/// Time after the last failed request for which an unlisted peer is still watched.
+/// How long after the last failed request an unlisted peer is still probed.
 const NEEDED: Duration = Duration::from_secs(90);
 
-/// A time in which a peer cannot be reached.
+/// A period during which a peer is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outage {
     /// Time since the first failure.
@@ -25,11 +29,11 @@ pub struct Outage {
 /// The state of a peer in the cluster's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Listing {
-    /// A broker that should run.
+    /// A broker that should be running.
     Active,
-    /// A fenced broker, or a controller that has announced its stop before this node reached it.
+    /// A fenced broker, or a controller that announced its shutdown before this node reached it.
     Fenced,
-    /// The metadata does not say whether the peer should run. This is true of controllers.
+    /// The metadata does not say whether the peer should be running, as is the case for controllers.
     Unlisted,
     /// The peer has stopped cleanly, has left the cluster, or has another address.
     Gone,
@@ -55,7 +59,7 @@ struct Failure {
     first: Instant,
     /// Time of the last failed request. Probes do not count.
     last: Instant,
-    /// `None` until the failures are an outage.
+    /// `None` until the failures count as an outage.
     cause: Option<String>,
 }
 
@@ -84,7 +88,8 @@ impl History {
     pub(super) fn probed(&mut self, error: &PeerError, listing: Listing, now: Instant) -> Option<Outage> {
         let failure = self.failure.as_mut()?;
         let is_closed = matches!(error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
-        // The controller has reported the end of such a broker, which may have been a clean stop.
+        // The controller has already reported that this broker is gone, and it may have been a clean
+        // shutdown.
         if listing == Listing::Fenced && is_closed && failure.cause.is_none() {
             self.failure = None;
             return None;
@@ -97,7 +102,7 @@ impl History {
         self.outage(now).filter(|outage| !may_restart || outage.duration >= RESTART)
     }
 
-    /// Ends the probes if there is a reason.
+    /// Stops probing if the peer has responded or is no longer needed, and returns the reason.
     pub(super) fn end(&mut self, listing: Listing, now: Instant) -> Option<End> {
         let end = match (&self.failure, listing) {
             (None, _) => End::Reached,

@@ -1,18 +1,22 @@
 //! A timeout that counts only time without progress.
+//!
+//! A large transfer over a slow network must not time out while it is progressing, and a pause of this
+//! process must not be blamed on the peer. Time is therefore counted in steps: transferred bytes earn time
+//! back, and a step whose timer fires very late is not counted.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// Minimum speed of a transfer in bytes per second. A slower transfer times out, so that a peer cannot hold a
-/// request with single bytes.
+/// Minimum transfer rate in bytes per second. A slower transfer times out, so that a peer cannot keep a
+/// request alive by trickling bytes.
 const MIN_RATE: u64 = 4 << 10;
 /// Maximum time between two checks of the progress.
 const MAX_STEP: Duration = Duration::from_secs(1);
-/// Maximum delay of a timer. After a longer delay, this process has stood still, and the step does not count.
+/// If a timer fires later than this, the process was paused, and the step does not count.
 const MAX_DELAY: Duration = Duration::from_millis(250);
 
-/// The time that a wait has left. Waiting uses the time up, and transferred bytes restore it.
+/// The remaining time of a timeout. Waiting uses it up, and transferred bytes restore it.
 pub(super) struct Patience {
     limit: Duration,
     left: Duration,
@@ -53,7 +57,7 @@ impl Patience {
     }
 }
 
-/// Returns when this process has run for `time`.
+/// Sleeps for `time`, not counting periods in which this process was paused.
 pub(super) async fn run_for(time: Duration) {
     let mut patience = Patience::new(time);
     while !patience.is_over() {
@@ -65,7 +69,7 @@ pub(super) async fn run_for(time: Duration) {
 mod tests {
     use super::*;
 
-    /// Returns the number of steps until a limit of 4 s is over. `None` if it lasts.
+    /// Returns the number of steps until a timeout of 4 s expires, or `None` if it never does.
     fn steps(delay: Duration, bytes: impl Fn(u32) -> u64) -> Option<u32> {
         let mut patience = Patience::new(Duration::from_secs(4));
         (1..1000).find(|step| {

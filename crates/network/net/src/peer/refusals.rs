@@ -1,6 +1,8 @@
-//! Notices from its responses that a connection may have reached the wrong node.
+//! Detects from the responses that a connection may have reached the wrong node.
 //!
-//! Not every peer checks its identity (KIP-1242), and the node id at a bootstrap address is unknown.
+//! Not every peer verifies its identity (KIP-1242), and the node id at a bootstrap address is unknown. A
+//! wrong node answers with errors such as `NOT_CONTROLLER`, called refusals here, so a connection that keeps
+//! getting only those is replaced.
 
 use std::time::Duration;
 
@@ -8,10 +10,10 @@ use ottla_codec::ErrorCodes;
 use ottla_types::ErrorCode;
 use tokio::time::Instant;
 
-/// Maximum time in which a connection gets only refusals. After this time, the connection is replaced.
+/// A connection is replaced after it has received only refusals for this long.
 pub(super) const LASTING: Duration = Duration::from_secs(3);
 
-/// The errors of a node that gets the requests for another node.
+/// The errors that a node returns for requests meant for another node.
 const CODES: [ErrorCode; 6] = [
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
     ErrorCode::NOT_CONTROLLER,
@@ -28,7 +30,7 @@ pub(super) fn is_refusal(version: i16, response: &dyn ErrorCodes) -> bool {
     found
 }
 
-/// The refusals in a row on one connection.
+/// Tracks consecutive refusals on one connection.
 #[derive(Default)]
 pub(super) struct Refusals {
     since: Option<Instant>,
@@ -44,7 +46,7 @@ impl Refusals {
         }
     }
 
-    /// Marks the latest response as a refusal. True if the refusals are lasting.
+    /// Marks the latest response as a refusal. Returns true if the refusals have persisted for [`LASTING`].
     pub(super) fn refused(&mut self, now: Instant) -> bool {
         self.is_latest = true;
         now >= *self.since.get_or_insert(now) + LASTING

@@ -1,4 +1,4 @@
-//! Protection of connections to other nodes.
+//! TLS and SASL for connections to other nodes.
 
 use std::{io, sync::Arc};
 
@@ -12,16 +12,16 @@ use super::{Login, socket::Socket};
 use crate::Tls;
 
 /// Number of bytes that one system call can read. rustls alone reads only 4 KiB, which is slow for followers.
-/// Each connection keeps this buffer, also while it is idle. So a larger one would cost more than it saves.
+/// Each connection keeps this buffer even while idle, so a larger one would cost more than it saves.
 const READ_BUFFER: usize = 64 << 10;
 
-/// Settings for the protection of connections. They depend on the listener of the other node. The default is
+/// TLS and SASL settings for outgoing connections, which depend on the other node's listener. The default is
 /// plaintext.
 #[derive(Debug, Default)]
 pub struct PeerSecurity {
     /// TLS settings. `None` for plaintext.
     tls: Option<Arc<Tls>>,
-    /// Login of this node. `None` if the listener does not use SASL.
+    /// This node's SASL credentials. `None` if the listener does not use SASL.
     pub(super) login: Option<Login>,
     /// Problems that were logged since the last success. They are not logged again.
     pub(super) logged: WarnOnce,
@@ -33,14 +33,14 @@ impl PeerSecurity {
         Self { tls, login, logged: WarnOnce::default() }
     }
 
-    /// Uses another login for new connections. Has no effect if the listener does not use SASL.
+    /// Replaces the credentials for new connections. Has no effect if the listener does not use SASL.
     pub fn log_in_with(&self, settings: &Arc<SaslLogin>) {
         if let Some(login) = &self.login {
             login.replace(settings);
         }
     }
 
-    /// Protects a new TCP connection to `host`.
+    /// Performs the TLS handshake on a new TCP connection to `host`, if TLS is configured.
     ///
     /// # Errors
     /// The other node does not accept this one, or its certificate is not trusted.
@@ -49,7 +49,8 @@ impl PeerSecurity {
         match connect(tls, stream, host).await {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => {
-                // Other errors mean that the node is stopping or unreachable, which others report.
+                // Other errors mean that the node is shutting down or unreachable, which is reported
+                // elsewhere.
                 if error.kind() == io::ErrorKind::InvalidData {
                     self.log(format!("SSL handshake with {host} failed: {error}"));
                 }
@@ -79,7 +80,7 @@ where
     TlsConnector::from(tls.client()).connect(name, stream).await
 }
 
-/// A protected connection.
+/// A connection, with or without TLS.
 pub(super) type Stream = Box<dyn Duplex>;
 
 /// Reads and writes.

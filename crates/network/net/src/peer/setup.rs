@@ -1,4 +1,5 @@
-//! Makes one connection to a peer. Tries all addresses of its name, staggered as in RFC 8305.
+//! Establishes one connection to a peer. Tries all addresses of its host name, staggered as in Happy Eyeballs
+//! (RFC 8305).
 
 use std::{
     io::{self, ErrorKind},
@@ -20,7 +21,7 @@ use super::{
 };
 use crate::BufferPool;
 
-/// Maximum time in which only one address is tried. After this time, the next address is tried as well.
+/// Delay after which the next address is tried in parallel.
 const STAGGER: Duration = Duration::from_millis(250);
 /// Maximum number of addresses in one setup. Further ones are left to the next setup.
 const MAX_TRIED: usize = 32;
@@ -30,9 +31,9 @@ pub(super) struct Setup<'a> {
     target: &'a Target,
     options: &'a PeerOptions,
     pool: Arc<BufferPool>,
-    /// Time limit of each stage: the lookup, the handshakes with one address, and the login.
+    /// Timeout of each stage: the DNS lookup, the handshakes with one address, and authentication.
     limit: Duration,
-    /// True if the connection sends nothing but the handshake of TLS, and has no timeouts.
+    /// True if the connection sends nothing except the TLS handshake, and has no timeouts.
     is_bare: bool,
 }
 
@@ -46,12 +47,12 @@ impl<'a> Setup<'a> {
         Self { target, options, pool, limit, is_bare: false }
     }
 
-    /// Connects, checks the peer's identity, agrees on versions, and logs in.
+    /// Connects, checks the peer's identity, negotiates versions, and authenticates.
     pub(super) fn for_requests(self) -> BoxFuture<'a, Result<Link, PeerError>> {
         Box::pin(async move {
             let mut link = self.any_address().await?;
             let login = within(self.limit, link.log_in(self.target, self.options)).await;
-            login.unwrap_or_else(|| Err(timed_out("the login timed out".to_owned())))?;
+            login.unwrap_or_else(|| Err(timed_out("authentication timed out".to_owned())))?;
             Ok(link)
         })
     }
@@ -71,7 +72,8 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Returns the first good connection. Addresses that a lookup finds meanwhile take part.
+    /// Returns the first connection that succeeds. Addresses that a lookup finds in the meantime are tried
+    /// too.
     async fn race(&self) -> Result<Link, PeerError> {
         let names = &self.options.network.names;
         let host = &self.target.address.0;
@@ -94,7 +96,7 @@ impl<'a> Setup<'a> {
                     Some(Err(error)) => errors.push(error),
                     None => return Err(explain(errors, &found.borrow())),
                 },
-                // The peer may have moved away from a silent address.
+                // The address may be unresponsive because the peer has moved.
                 () = sleep(STAGGER) => drop(names.refresh(host)),
             }
         }
@@ -119,7 +121,8 @@ impl<'a> Setup<'a> {
 
     async fn shake_hands(&self, address: SocketAddr) -> Result<Link, PeerError> {
         let Self { target, options, .. } = self;
-        // This limit does not grow: TCP retries ever more rarely, and would notice a repaired network late.
+        // This timeout does not grow, because TCP retransmits at increasing intervals, and would be slow to
+        // notice that the network has recovered.
         let limit = options.setup_timeout.min(NETWORK_TIMEOUT);
         let stream = within(limit, TcpStream::connect(address)).await.ok_or_else(|| silent(address))?;
         let stream = stream.map_err(PeerError::Connect)?;
@@ -137,7 +140,8 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// Returns the result of `work`. `None` if this process has run for `limit` before.
+/// Returns the result of `work`, or `None` after `limit`, not counting periods in which this process was
+/// paused.
 async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
@@ -154,8 +158,8 @@ fn silent(socket: SocketAddr) -> PeerError {
     timed_out(format!("timed out without an answer from {socket}"))
 }
 
-/// Returns the error that says most about the peer. A refusal suggests that the peer's process has ended, so
-/// it counts only if no other address leaves doubt.
+/// Returns the most informative error. A refused connection suggests that the peer's process has exited, so
+/// it is reported only if no other address failed in a less conclusive way.
 fn explain(errors: Vec<PeerError>, found: &Found) -> PeerError {
     let weight = |error: &PeerError| match error {
         PeerError::Connect(error) => match error.raw_os_error() {

@@ -1,4 +1,4 @@
-//! The socket of a connection to a peer, and the progress of its transfers.
+//! The socket of a connection to a peer, with byte counters that show whether a transfer is making progress.
 
 use std::{
     io::{self, IoSlice},
@@ -21,12 +21,13 @@ use tokio::{
 use super::PeerOptions;
 use crate::transport::unacknowledged_bytes;
 
-/// Maximum time without any packet from another node. Its operating system answers even if its process is
-/// busy. After this time, the connection counts as lost.
+/// A connection counts as lost if no packet arrives from the other node for this long. A busy node does not
+/// reach this limit, because its kernel still acknowledges packets.
 pub(super) const NETWORK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Prepares a socket for requests. The connection is lost after `network_timeout` without any packet from
-/// the peer. By default, TCP doubles the wait between its retries, and would notice a repaired network late.
+/// Sets the socket options, so that the connection fails after `network_timeout` without any packet from the
+/// peer. Otherwise TCP would keep retransmitting with exponential backoff, and would be slow to notice that
+/// the network has recovered.
 pub(super) fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Result<()> {
     stream.set_nodelay(true)?;
     if let Some(bytes) = options.receive_buffer {
@@ -42,7 +43,7 @@ pub(super) fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Resu
     Ok(())
 }
 
-/// A socket that counts its bytes.
+/// A socket that counts the bytes that it sends and receives.
 pub(super) struct Socket(Arc<Mutex<Counted>>);
 
 struct Counted {
@@ -50,7 +51,7 @@ struct Counted {
     bytes: Transferred,
 }
 
-/// Bytes since the start of a connection.
+/// Bytes transferred since the connection was opened.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Transferred {
     received: u64,
@@ -75,17 +76,17 @@ impl Socket {
 }
 
 impl Meter {
-    /// Notes the error that has ended the reading.
+    /// Records whether the error that ended the read loop was the end of the stream.
     pub(super) fn note_end(&self, error: &io::Error) {
         self.has_ended.store(error.kind() == io::ErrorKind::UnexpectedEof, Ordering::Release);
     }
 
-    /// True if the peer has closed the connection in order, with a FIN or with TLS's close_notify.
+    /// True if the peer has closed the connection gracefully, with a FIN or with TLS's close_notify.
     pub(super) fn has_read_the_end(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 
-    /// Returns this node's port of the connection, unless the socket is closed.
+    /// Returns the local port of the connection, or `None` if the socket is closed.
     pub(super) fn local_port(&self) -> Option<u16> {
         Some(self.socket.upgrade()?.lock().stream.local_addr().ok()?.port())
     }
@@ -97,8 +98,8 @@ impl Meter {
 
     /// Returns the bytes that were received or acknowledged since `before`, and updates `before`.
     ///
-    /// The kernel of a paused process acknowledges bytes, too. So acknowledged bytes count only while further
-    /// bytes wait for the network.
+    /// The kernel of a paused process also acknowledges bytes, so acknowledgements count as progress only
+    /// while other sent bytes are still unacknowledged.
     pub(super) fn progress(&self, before: &mut Transferred) -> u64 {
         let Some(socket) = self.socket.upgrade() else { return 0 };
         let socket = socket.lock();

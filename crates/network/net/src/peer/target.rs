@@ -1,4 +1,7 @@
-//! The state that all connections to one peer share. After a failure, probes watch the peer until it answers.
+//! The state that all connections to one peer share.
+//!
+//! A failed request does not prove that the peer is unreachable. After a failure, a background task therefore
+//! probes the peer until it responds, and logs the beginning and the end of an outage.
 
 use std::{
     fmt,
@@ -23,14 +26,16 @@ use crate::BufferPool;
 /// Time between two probes of a peer that does not answer.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node at an address.
+/// A peer, identified by its address and, if known, its id.
 pub(super) struct Target {
     pub(super) id: Option<PeerId>,
     pub(super) address: Address,
     pub(super) history: Mutex<History>,
-    /// The IP address that last seemed to belong to another node. New connections begin with the next one.
+    /// The resolved address that most recently seemed to belong to a different node. New connections try the
+    /// next address first.
     pub(super) suspect: Mutex<Option<SocketAddr>>,
-    /// Each login at this peer holds a clone while it waits for this node's token or ticket.
+    /// Counts the authentications to this peer that are waiting for this node's OAuth token or Kerberos
+    /// ticket. Each of them holds a clone.
     pub(super) credential_waits: Arc<()>,
 }
 
@@ -58,7 +63,7 @@ impl Target {
         })
     }
 
-    /// True if the host is not an IP address.
+    /// True if the host is a host name, rather than an IP address.
     pub(super) fn has_name(&self) -> bool {
         self.address.0.parse::<IpAddr>().is_err()
     }
@@ -68,8 +73,8 @@ impl Target {
         self.history.lock().succeeded(Instant::now());
     }
 
-    /// Records a request without a response. Only the probes decide, because the request itself may be the
-    /// cause.
+    /// Records a request that got no response, and starts probing if necessary. Only the probes decide
+    /// whether the peer is unreachable, because the request itself may have caused the failure.
     pub(super) fn failed(self: &Arc<Self>, options: &PeerOptions) {
         let is_reported = options.network.cluster_id.is_some() && !options.is_optional;
         if is_reported && self.history.lock().failed(Instant::now()) {
@@ -78,7 +83,7 @@ impl Target {
         }
     }
 
-    /// Sends probes until the peer answers or is not needed. Logs the start and the end of an outage.
+    /// Probes the peer until it responds or is no longer needed. Logs the beginning and the end of an outage.
     async fn watch(self: Arc<Self>, options: PeerOptions) {
         let began = Instant::now();
         let mut has_warned = false;
@@ -92,8 +97,8 @@ impl Target {
                 && !std::mem::replace(&mut has_warned, true)
             {
                 warn!(
-                    "Cannot reach {self} for {} s: {cause}. Check that the node runs, that its name has the \
-                     right address, and that firewalls allow the connection",
+                    "Cannot reach {self} for {} s: {cause}. Check that the node is running, that its host \
+                     name resolves to the right address, and that firewalls allow the connection",
                     duration.as_secs()
                 );
             }
@@ -105,7 +110,7 @@ impl Target {
         }
     }
 
-    /// Connects once. Returns the outage if it deserves a warning.
+    /// Makes one connection attempt. Returns the outage if a warning should be logged for it.
     async fn probe(&self, options: &PeerOptions) -> Option<Outage> {
         let setup = Setup::new(self, options, BufferPool::new(0), NETWORK_TIMEOUT);
         let Err(error) = setup.for_requests().await else {

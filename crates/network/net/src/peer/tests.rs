@@ -24,7 +24,8 @@ use tokio::{
 use super::{socket::set_options, *};
 use crate::tests::without_time;
 
-/// Reaction of a simulated peer to each request except ApiVersions: the bytes to send, or `None` to close.
+/// How a simulated peer handles each request except ApiVersions. Returns the bytes to send, or `None` to
+/// close the connection.
 type Play = Box<dyn FnMut(i16, i16, i32) -> Option<Vec<u8>> + Send>;
 
 pub(super) fn options() -> PeerOptions {
@@ -73,7 +74,8 @@ async fn play(mut stream: TcpStream, mut play: Play) -> io::Result<()> {
     }
 }
 
-/// Starts a peer and counts its connections. `made` creates the reaction for each of them.
+/// Starts a simulated peer and counts its connections. `made` creates the request handler for each
+/// connection.
 async fn peer(options: PeerOptions, made: impl Fn() -> Play + Send + 'static) -> (Peer, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("has an address").port();
@@ -200,7 +202,7 @@ async fn fails_requests_in_flight_when_closed() {
 
 #[tokio::test]
 async fn waits_longer_after_each_failed_connection() {
-    // The socket refuses connections until it listens, and keeps other tests from its port.
+    // A bound socket refuses connections until it listens, and prevents other tests from taking its port.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let port = socket.local_addr().expect("has an address").port();
@@ -209,7 +211,7 @@ async fn waits_longer_after_each_failed_connection() {
     for _ in 0..4 {
         assert!(matches!(heartbeat(&peer).await, Err(PeerError::Connect(_))));
     }
-    // The waits between the four attempts are 20, 40 and 80 ms, less a fifth at most.
+    // The backoffs between the four attempts are 20, 40 and 80 ms, and jitter shortens them by at most 20%.
     assert!(began.elapsed() >= Duration::from_millis(112), "{:?}", began.elapsed());
     // The next request waits for the next attempt to connect, and then succeeds.
     let listener = socket.listen(1).expect("listens");
@@ -241,14 +243,14 @@ impl Credentials for OnlyPasswords {
     }
 }
 
-/// Returns options with a login.
+/// Returns options with SASL/PLAIN credentials.
 fn login() -> PeerOptions {
     let settings = SaslLogin::Password(PasswordLogin::new(SaslMechanism::Plain, "ann", "secret"));
     let login = Login::new(Arc::new(settings), Arc::new(OnlyPasswords), Box::new(|| 1));
     PeerOptions { security: Arc::new(PeerSecurity::new(None, Some(login))), ..options() }
 }
 
-/// Answers the requests of a login. The session lasts a millisecond.
+/// Responds to the SASL requests. The session expires after one millisecond.
 fn authenticated(key: i16, version: i16, id: i32, code: i16) -> Option<Vec<u8>> {
     let response = SaslAuthenticateResponse::default()
         .with_error_code(code)
@@ -264,7 +266,7 @@ fn authenticated(key: i16, version: i16, id: i32, code: i16) -> Option<Vec<u8>> 
 
 #[tokio::test]
 async fn keeps_the_old_connection_until_the_new_one_answers() {
-    // Each connection holds a clone. The peer notes how many exist when a heartbeat comes.
+    // Each connection holds a clone, so the peer can record how many are open when a heartbeat arrives.
     let open = Arc::new(());
     let seen = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let held = open.clone();
@@ -351,7 +353,7 @@ async fn rejects_a_huge_array_before_reserving_memory() {
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         let (_, _, id) = request(&mut stream).await.expect("ApiVersions");
-        // The response has no error, and announces 900,000 APIs without any bytes.
+        // The response has no error code, and declares an array of 900,000 APIs that it does not contain.
         let body = [&id.to_be_bytes()[..], &[0, 0], &[0xa1, 0xf7, 0x36], &[0; 8]].concat();
         stream.write_all(&framed(&body)).await.expect("sent");
         stream.read_u8().await
@@ -402,7 +404,7 @@ async fn keeps_a_contact_until_the_other_side_closes() {
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
-/// Kafka closes a connection that sends a second ApiVersions request instead of its login.
+/// Kafka closes a connection that sends a second ApiVersions request instead of authenticating.
 #[tokio::test]
 async fn logs_in_before_the_second_probe() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

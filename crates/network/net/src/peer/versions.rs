@@ -1,4 +1,5 @@
-//! The first request of a connection: ApiVersions, with the identity that the peer must have (KIP-1242).
+//! The ApiVersions request that opens each connection to a peer. It also carries the cluster id and node id
+//! that the peer is expected to have (KIP-1242).
 
 use std::ops::RangeInclusive;
 
@@ -15,11 +16,12 @@ use super::{PeerError, link::Link};
 /// The first version of ApiVersions that names the expected cluster and node.
 pub(super) const IDENTITY_VERSION: i16 = 5;
 
-/// Tag of a field in ApiVersions with the sender's own port of the connection, as two bytes in network order.
-/// A receiver that sees another port knows that a proxy is between the two nodes.
+/// Tag of the ApiVersions field that carries the sender's local port, as two bytes in network byte order. If
+/// the receiver sees a different source port, it knows that there is a proxy between the two nodes.
 pub const SOURCE_PORT_TAG: i32 = 0x4f61;
 
-/// Asks for the peer's versions. `expected` are the cluster id and the node id that the peer must have.
+/// Requests the API versions that the peer supports. `expected` is the cluster id and node id that the peer
+/// must have.
 pub(super) async fn negotiate(
     link: &Link,
     client_id: &str,
@@ -40,7 +42,7 @@ pub(super) async fn negotiate(
     }
 }
 
-/// Returns the text for an API without a common version.
+/// Returns the error message for an API of which the two nodes support no common version.
 pub(super) fn describe_mismatch(
     key: i16,
     ours: &RangeInclusive<i16>,

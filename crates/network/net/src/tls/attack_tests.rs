@@ -1,4 +1,4 @@
-//! Clients that break the rules of TLS after a correct handshake.
+//! Clients that violate the TLS protocol after a valid handshake, or stall during the handshake.
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use rustls::{
@@ -84,7 +84,7 @@ impl Attacker {
 async fn closes_clients_whose_tls_message_never_ends() {
     let world = start(config("server.pem")).await;
     let mut client = Attacker::connect(&world, "TLSv1.3", "TLS_CHACHA20_POLY1305_SHA256").await;
-    // The head of a message with 65,535 bytes, which follow in records of one byte.
+    // The header of a message of 65,535 bytes, whose body follows in one-byte records.
     let mut open = client.send(ContentType::Handshake, &[24, 0, 0xff, 0xff]).await;
     for _ in 0..2000 {
         open = open && client.send(ContentType::Handshake, &[0]).await;

@@ -1,4 +1,4 @@
-//! A TLS client and a server without sockets, for tests and for the fuzz target `tls`.
+//! An in-memory TLS client and server, for tests and for the fuzz target `tls`.
 
 use std::io::{self, Write};
 
@@ -9,7 +9,7 @@ use super::{
     session::{HANDSHAKE_MAX, TlsSession},
 };
 
-/// Maximum number of times that both sides send something. A handshake needs three.
+/// Maximum number of round trips. A handshake needs three.
 const TURNS: usize = 20;
 
 /// The server's side of a connection.
@@ -41,26 +41,26 @@ impl Server {
     }
 }
 
-/// Sends the bytes of a client that may not know TLS. Returns the server's data, which is empty without a
-/// handshake.
+/// Sends arbitrary bytes to the server as the beginning of a connection. Returns the data that the server has
+/// decrypted, which is empty unless a handshake has completed.
 ///
 /// # Errors
-/// The bytes are no TLS handshake.
+/// The bytes are not a valid TLS handshake.
 pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
     let mut server = Server::new(server)?;
     let mut data = Vec::new();
     let received = server.receive(bytes, piece, &mut data);
-    // Messages about errors can be sent after the error, and the end of the connection, too.
+    // It must be safe to take the alerts and to close the session even after an error.
     drop((server.0.take_outgoing(), server.0.close()));
     received.map(|()| data)
 }
 
-/// Runs a handshake. Then the client sends `data`. Its bytes arrive in pieces of `piece` bytes. `damages` has
-/// positions among all bytes of the client, and masks that change the bytes there. Returns the data that the
-/// server has decrypted.
+/// Runs a handshake, after which the client sends `data`. Returns the data that the server has decrypted. The
+/// client's bytes arrive in chunks of `piece` bytes. Each entry of `damages` corrupts one byte, and consists
+/// of a position in the client's byte stream and an XOR mask.
 ///
 /// # Errors
-/// One side refuses the other one.
+/// One side rejects the other.
 pub fn converse(
     server: &Tls,
     client: &Tls,

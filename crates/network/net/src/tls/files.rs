@@ -1,4 +1,4 @@
-//! Reads files with keys, certificates and revocation lists, and notices their changes.
+//! Reads files with keys, certificates and revocation lists, and detects when they change.
 
 use std::{
     fs::{self, File},
@@ -6,8 +6,8 @@ use std::{
     time::SystemTime,
 };
 
-/// Maximum size of a file in bytes. The certificates that browsers trust take a quarter of a megabyte. Larger
-/// files are refused.
+/// Maximum size of a file in bytes. For comparison, the CA certificates that browsers trust take about 250
+/// kB.
 const MAX_BYTES: u64 = 8 << 20;
 
 /// Path, size and modification time of a file. A change means that the file must be read again.
@@ -25,7 +25,8 @@ pub(super) fn states<'a>(paths: impl IntoIterator<Item = &'a String>) -> Vec<Fil
 /// Reads a file with keys, certificates or tokens.
 ///
 /// # Errors
-/// The file cannot be read, has more than 8 MiB, or is no regular file. Devices and pipes can be endless.
+/// The file cannot be read, is larger than 8 MiB, or is not a regular file (reading a device or pipe might
+/// never end).
 pub fn read_file(path: &str) -> io::Result<Vec<u8>> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));

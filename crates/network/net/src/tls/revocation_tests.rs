@@ -12,14 +12,14 @@ use super::{
     *,
 };
 
-/// Returns settings with the certificate `good` or `revoked`, and these files with lists.
+/// Returns settings with the certificate `name` (`good` or `revoked`) and the given CRL files.
 fn settings(name: &str, revocation_lists: Vec<String>) -> TlsConfig {
     let trust_store = store("PEM", "cases/trusted.pem", None);
     let own = config(&format!("cases/{name}.pem"));
     TlsConfig { trust_store, revocation_lists, client_auth: ClientAuth::Required, ..own }
 }
 
-/// Connects, and waits for a byte of the server. Returns the kind of the handshake.
+/// Connects, and waits for one byte from the server. Returns the kind of handshake, such as full or resumed.
 async fn shake_hands(client: &Tls, server: &Tls) -> io::Result<Option<HandshakeKind>> {
     let (near, far) = tokio::io::duplex(1 << 20);
     let serve = async {
@@ -67,7 +67,7 @@ async fn updates_lists_and_stores_apart_from_each_other() {
     let revoked = tls(settings("revoked", Vec::new()));
     assert!(!server.update(usual.clone()).expect("nothing has changed"));
 
-    // A broken key store does not hold back a new list.
+    // An unusable key store does not prevent a new CRL from being loaded.
     install("current.crl");
     let broken = TlsConfig { key_store: store("PEM", "missing.pem", None), ..usual.clone() };
     assert!(server.update(broken).expect_err("no key store").problem().contains("missing.pem"));
@@ -75,10 +75,10 @@ async fn updates_lists_and_stores_apart_from_each_other() {
     let why = shake_hands(&revoked, &server).await.expect_err("revoked").to_string();
     assert!(why.contains("is revoked"), "{why}");
 
-    // A broken list keeps the old one, and does not hold back other settings.
+    // If the new CRL is corrupt, the old one stays in effect, and the other settings are still updated.
     install("key.pem");
     let changed = TlsConfig { protocols: vec!["TLSv1.2".into()], ..usual };
-    assert!(server.update(changed.clone()).expect_err("no list").problem().contains("is damaged"));
+    assert!(server.update(changed.clone()).expect_err("no list").problem().contains("is corrupt"));
     assert!(server.has_unusable_lists() && server.lists_expire().is_some());
     assert_eq!(server.current.load().stores.settings.config(), &changed);
     shake_hands(&revoked, &server).await.expect_err("still revoked");

@@ -1,7 +1,7 @@
-//! TLS for one client's connection: turns received bytes into the client's data, and data into bytes to send.
+//! The TLS session of one client connection, which decrypts received bytes and encrypts data to be sent.
 //!
-//! Uses rustls without its own buffers. So an idle connection holds no buffer, and one system call can read
-//! or write many TLS records.
+//! It uses the unbuffered API of rustls, so that an idle connection holds no buffer, and one system call can
+//! read or write many TLS records.
 
 use std::{io, sync::Arc};
 
@@ -13,15 +13,16 @@ use rustls::{
 
 use super::decrypted::Decrypted;
 
-/// Maximum bytes of data in a TLS record.
+/// Maximum plaintext size of a TLS record, in bytes.
 const RECORD_DATA: usize = 16 << 10;
-/// Maximum length of a TLS record in bytes, with its head and its checksum.
+/// Maximum length of a TLS record in bytes, including its header and authentication tag.
 pub(crate) const RECORD_MAX: usize = RECORD_DATA + 256 + HEAD;
-/// Maximum bytes that a client may send before the handshake goes on. Long chains of certificates need some.
+/// Maximum number of bytes that are buffered for an incomplete handshake message. This allows for long
+/// certificate chains.
 pub(crate) const HANDSHAKE_MAX: usize = 64 << 10;
-/// Length of the head of a TLS record in bytes. Its last two bytes are the length of the rest.
+/// Length of a TLS record header in bytes. Its last two bytes give the length of the payload.
 const HEAD: usize = 5;
-/// Number of bytes that the head and checksum of a TLS record add, at most.
+/// Upper bound on the bytes that the header and authentication tag add to a TLS record.
 const OVERHEAD: usize = 64;
 
 /// State of TLS on a connection.
@@ -30,11 +31,11 @@ pub(crate) struct TlsSession {
     connection: Option<UnbufferedServerConnection>,
     /// Received bytes of an incomplete record.
     received: Vec<u8>,
-    /// Length of the complete records at the start of `received`. They belong to an incomplete message of TLS
-    /// itself.
+    /// Length of the complete records at the start of `received`. They are fragments of a TLS protocol
+    /// message that is still incomplete.
     complete: usize,
     decrypted: Decrypted,
-    /// Messages of TLS itself that must be sent next.
+    /// TLS protocol messages, such as handshake messages and alerts, that must be sent before any more data.
     outgoing: Vec<u8>,
 }
 
@@ -47,7 +48,7 @@ impl TlsSession {
         Ok(Self { connection: Some(connection), received, complete: 0, decrypted, outgoing })
     }
 
-    /// True until both sides have proved who they are.
+    /// True until the handshake is complete.
     pub(crate) fn is_handshaking(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.is_handshaking())
     }
@@ -57,58 +58,61 @@ impl TlsSession {
         self.connection.as_ref()?.peer_certificates()?.first().map(|certificate| &**certificate)
     }
 
-    /// Returns the number of decrypted bytes that wait to be read.
+    /// Returns the number of decrypted bytes that are ready to be read.
     pub(crate) fn ready(&self) -> usize {
         self.decrypted.len()
     }
 
-    /// Returns the number of received bytes that wait for the rest of their record.
+    /// Returns the number of received bytes that are buffered because their record or message is incomplete.
     pub(crate) fn incomplete(&self) -> usize {
         self.received.len()
     }
 
-    /// Returns the number of bytes that the client must still send until rustls can go on, or less.
+    /// Returns a lower bound on the number of bytes that the client must still send before rustls can
+    /// continue.
     pub(crate) fn missing(&self) -> usize {
         let begun = &self.received[self.complete..];
         let needed = record_length(begun).unwrap_or(if begun.is_empty() { 1 } else { HEAD });
         needed.saturating_sub(begun.len()).max(1)
     }
 
-    /// True if the client sends no more data.
+    /// True if the client has closed its side of the TLS session.
     pub(crate) fn is_closed(&self) -> bool {
         self.decrypted.ended
     }
 
-    /// Returns messages of TLS itself, which must be sent next.
+    /// Takes the pending TLS protocol messages, which the caller must send before any more data.
     pub(crate) fn take_outgoing(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.outgoing)
     }
 
-    /// Moves decrypted bytes that wait into `out`. Returns their number.
+    /// Moves buffered plaintext into `out`, and returns the number of bytes moved.
     pub(crate) fn take_ready(&mut self, out: &mut [u8]) -> usize {
         self.decrypted.take(out)
     }
 
-    /// Copies the bytes of an incomplete record to the start of `buffer`, where newly received ones follow.
+    /// Copies the buffered bytes of an incomplete record to the start of `buffer`, so that the caller can
+    /// append newly received bytes to them.
     pub(crate) fn resume(&self, buffer: &mut [u8]) {
         buffer[..self.received.len()].copy_from_slice(&self.received);
     }
 
     /// Decrypts all complete records in `input`, which begins with the bytes from [`resume`](Self::resume).
-    /// Writes data to `out`, and keeps the rest. Returns the number of bytes in `out`.
+    /// Writes the plaintext to `out`, and buffers what does not fit. Returns the number of bytes written to
+    /// `out`.
     ///
     /// # Errors
-    /// The client broke the rules of TLS, or its certificate was refused.
-    /// [`take_outgoing`](Self::take_outgoing) then returns a message for the client.
+    /// The client violated the TLS protocol, or its certificate was rejected.
+    /// [`take_outgoing`](Self::take_outgoing) then returns an alert for the client.
     pub(crate) fn receive(&mut self, input: &mut [u8], out: &mut [u8]) -> io::Result<usize> {
         let connection = self.connection.as_mut().ok_or(io::ErrorKind::ConnectionAborted)?;
-        // rustls may overwrite the heads of complete records, so they are counted before.
+        // rustls may overwrite the headers of complete records, so measure them first.
         let complete = self.complete + complete_records(&input[self.complete..]);
         let mut rest = &mut *out;
         let used = process(connection, input, &mut self.decrypted, &mut rest, &mut self.outgoing);
         let unused = rest.len();
         let used = used.inspect_err(|_| self.connection = None)?;
-        // A message of TLS itself can have many records. rustls keeps them in `input` until the message is
+        // A TLS protocol message can span many records, which rustls leaves in `input` until the message is
         // complete.
         let max = if self.is_handshaking() { HANDSHAKE_MAX } else { RECORD_MAX };
         if input.len() - used > max || (!self.is_handshaking() && self.outgoing.len() > max) {
@@ -125,22 +129,22 @@ impl TlsSession {
         length + (length / RECORD_DATA + 2) * OVERHEAD
     }
 
-    /// Encrypts data into `out`. Returns the number of bytes in `out`. The bytes of
-    /// [`take_outgoing`](Self::take_outgoing) must be sent before, because the client expects the order in
-    /// which they were encrypted.
+    /// Encrypts `data` into `out`, and returns the number of bytes written. The bytes from
+    /// [`take_outgoing`](Self::take_outgoing) must be sent first, because the client expects records in the
+    /// order in which they were encrypted.
     ///
     /// # Errors
     /// The connection cannot send more data.
     pub(crate) fn encrypt(&mut self, data: &[u8], out: &mut [u8]) -> io::Result<usize> {
         let connection = self.connection.as_mut().ok_or(io::ErrorKind::ConnectionAborted)?;
-        // rustls needs the bytes of an incomplete record also for a write.
+        // Even for a write, rustls must be given the buffered bytes of an incomplete record.
         match connection.process_tls_records(&mut self.received).state.map_err(invalid)? {
             ConnectionState::WriteTraffic(mut writer) => writer.encrypt(data, out).map_err(io::Error::other),
             _ => Err(io::ErrorKind::ConnectionAborted.into()),
         }
     }
 
-    /// Returns the message that ends the connection, after any that are pending. `None` after an error.
+    /// Returns any pending protocol messages, followed by the close_notify alert. `None` after an error.
     pub(crate) fn close(&mut self) -> Option<Vec<u8>> {
         let connection = self.connection.as_mut()?;
         let mut out = std::mem::take(&mut self.outgoing);
@@ -156,8 +160,7 @@ impl TlsSession {
     }
 }
 
-/// Lets rustls process the complete records in `input`. Returns the number of bytes that it does not need any
-/// more.
+/// Passes the complete records in `input` to rustls. Returns the number of bytes that it has consumed.
 fn process(
     connection: &mut UnbufferedServerConnection,
     input: &mut [u8],
@@ -169,8 +172,8 @@ fn process(
     let mut failure = None;
     loop {
         let UnbufferedStatus { discard, state } = connection.process_tls_records(&mut input[used..]);
-        // One call after an error returns the message for the client. A further one would find the same error
-        // again, which rustls does not expect.
+        // After an error, make exactly one more call, which returns the alert for the client. A further call
+        // would hit the same error again, which rustls does not expect.
         let mut ends = failure.is_some();
         match state {
             Ok(ConnectionState::EncodeTlsData(message)) => encode(message, outgoing)?,
@@ -205,13 +208,13 @@ fn complete_records(bytes: &[u8]) -> usize {
     bytes.len() - rest.len()
 }
 
-/// Returns the length of the first record with its head, or `None` if the head is incomplete.
+/// Returns the length of the first record including its header, or `None` if the header is incomplete.
 fn record_length(bytes: &[u8]) -> Option<usize> {
     let [_, _, _, high, low] = *bytes.first_chunk()?;
     Some(HEAD + usize::from(u16::from_be_bytes([high, low])))
 }
 
-/// Appends a message of TLS itself to `outgoing`.
+/// Appends a TLS protocol message to `outgoing`.
 fn encode<D>(mut message: EncodeTlsData<'_, D>, outgoing: &mut Vec<u8>) -> io::Result<()> {
     let at = outgoing.len();
     if let Err(EncodeError::InsufficientSize(size)) = message.encode(&mut []) {

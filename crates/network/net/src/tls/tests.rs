@@ -1,5 +1,5 @@
-//! TLS over real sockets: key stores, trust, client certificates, new settings, and clients that break the
-//! rules.
+//! TLS over real sockets: key stores, trust, client certificates, reloading of settings, and clients that
+//! violate the protocol.
 
 use ottla_config::{ClientAuth, KeyStoreConfig};
 use rustls::pki_types::ServerName;
@@ -273,14 +273,16 @@ async fn trusts_only_known_certificates_and_hosts() {
     let lenient = TlsConfig { checks_host_names: false, ..config("client.pem") };
     connect(&world, lenient, "other.example").await.expect("the host is not checked");
     let stranger = TlsConfig { trust_store: store("PEM", "named.pem", None), ..config("client.pem") };
-    // The file has the issuer's certificate, too. The first one alone must not be enough.
+    // The file also contains the issuer's certificate. Trusting only its first certificate must not be
+    // enough.
     connect(&world, stranger.clone(), "localhost").await.expect("its issuer is trusted");
     let text = std::fs::read_to_string(path("named.pem")).expect("a file");
     let own = text.split_inclusive("-----END CERTIFICATE-----").next().map(Into::into);
     let only = KeyStoreConfig { format: "PEM".into(), certificates: own, ..KeyStoreConfig::default() };
     let stranger = TlsConfig { trust_store: only, ..stranger };
     connect(&world, stranger.clone(), "localhost").await.expect_err("an unknown certificate");
-    // As in Java, a trusted certificate needs no issuer, and its common name is its host.
+    // As in Java, a certificate in the trust store needs no trusted issuer, and its common name serves as its
+    // host name.
     let world = start(config("named.pem")).await;
     connect(&world, stranger.clone(), "LOCALHOST").await.expect("the certificate itself is trusted");
     connect(&world, stranger, "other.example").await.expect_err("another host");
@@ -288,7 +290,7 @@ async fn trusts_only_known_certificates_and_hosts() {
 
 #[tokio::test]
 async fn refuses_signatures_of_trusted_leaf_certificates() {
-    // `friend.pem` may not sign certificates, but has signed the one of `impostor.pem`.
+    // `friend.pem` is not allowed to sign certificates, but has signed the one in `impostor.pem`.
     let trust_store = store("PEM", "friend.pem", None);
     let trusting = |name| TlsConfig { trust_store: trust_store.clone(), ..config(name) };
     let server = TlsConfig { client_auth: ClientAuth::Required, ..trusting("server.pem") };
@@ -353,7 +355,7 @@ async fn refuses_plaintext_and_damaged_records() {
     let mut answer = Vec::new();
     let _ = timeout(Duration::from_secs(20), client.read_to_end(&mut answer)).await.expect("closes");
     assert_eq!(answer.first(), Some(&21), "the client gets an alert");
-    // Damages each byte of a record once, after a complete handshake.
+    // Sends a record with an invalid authentication tag after a complete handshake.
     let mut client = connect(&world, config("client.pem"), "localhost").await.expect("trusted");
     echoes(&mut client, b"before").await;
     let (stream, _) = client.get_mut();
@@ -404,7 +406,7 @@ proptest::proptest! {
         }
     }
 
-    /// A changed byte must lead to an error or to missing data, but never to other data.
+    /// A corrupted byte must cause an error or truncate the data, but never change it.
     #[test]
     fn never_accepts_damaged_data(piece in 1usize..3000, at in 0usize..3000, mask in 1u8..) {
         let data = b"data".repeat(100);

@@ -1,4 +1,5 @@
-//! Tries new settings of the listener between brokers, with handshakes in memory.
+//! Validates new TLS settings of the inter-broker listener by running in-memory handshakes against the old
+//! ones.
 
 use std::{io, net::Ipv4Addr, sync::Arc};
 

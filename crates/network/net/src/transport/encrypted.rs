@@ -1,4 +1,4 @@
-//! TLS on the socket of a client.
+//! Reads and writes on a client connection that uses TLS.
 
 use std::{io, sync::Arc};
 
@@ -17,7 +17,7 @@ const READ_MAX: usize = 256 << 10;
 /// Number of bytes that are encrypted together, and then written by one system call.
 const BLOCK: usize = 64 << 10;
 
-/// TLS on a connection, and the buffers that its reads and writes borrow.
+/// The TLS state of a connection, and the pool from which its reads and writes borrow buffers.
 pub(super) struct Encrypted {
     pub(super) session: Mutex<TlsSession>,
     pub(super) pool: Arc<BufferPool>,
@@ -31,19 +31,19 @@ impl Encrypted {
         session.ready() > 0 || session.is_closed()
     }
 
-    /// Returns the number of decrypted bytes that wait to be read.
+    /// Returns the number of decrypted bytes that are ready to be read.
     pub(super) fn ready(&self) -> usize {
         self.session.lock().ready()
     }
 
-    /// Lets the kernel report the socket when the next `missing` bytes of data, or many of them, have
-    /// arrived.
+    /// Sets the socket's low-water mark, so that it becomes readable only when the next `missing` bytes of
+    /// data, or a large chunk of them, have arrived.
     pub(super) fn expect(&self, stream: &TcpStream, missing: usize) -> io::Result<()> {
-        // Encrypted data is longer, so the client sends at least this number of bytes.
+        // Ciphertext is longer than plaintext, so the client will send at least this many bytes.
         self.threshold.set(stream, missing.saturating_sub(self.session.lock().incomplete()))
     }
 
-    /// Reads data that the client has sent. Returns 0 at the end.
+    /// Reads decrypted data from the client. Returns 0 at the end of the stream.
     pub(super) fn try_read(&self, stream: &TcpStream, out: &mut [u8]) -> io::Result<usize> {
         let mut session = self.session.lock();
         if session.ready() > 0 {
@@ -55,7 +55,7 @@ impl Encrypted {
         match receive(stream, &mut session, &self.pool, out) {
             Ok(Some(0)) if !session.is_closed() => Err(io::ErrorKind::WouldBlock.into()),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                // Tells the client about the reason. Does not wait if the client reads nothing.
+                // Send the TLS alert on a best-effort basis, without waiting for a client that does not read.
                 let _ = stream.try_write(&session.take_outgoing());
                 Err(error)
             }
@@ -119,7 +119,7 @@ impl Transport {
         Ok(())
     }
 
-    /// Encrypts data into `out` and sends it, after waiting messages of TLS itself.
+    /// Encrypts `data` into `out` and sends it, after any pending TLS protocol messages.
     async fn send_encrypted(
         &self,
         encrypted: &Encrypted,
@@ -150,10 +150,10 @@ impl Transport {
 }
 
 impl Drop for Transport {
-    /// Tells the client that the connection ends. Does not wait if the client reads nothing.
+    /// Sends close_notify on a best-effort basis, without waiting for a client that does not read.
     fn drop(&mut self) {
         let Some(encrypted) = &self.encrypted else { return };
-        // After close_notify, a reset would look like an orderly close.
+        // Skip close_notify before a reset, because the client would take the reset for a graceful close.
         let is_reset = rustix::net::sockopt::socket_linger(&self.stream).is_ok_and(|it| it.is_some());
         if !is_reset && let Some(message) = encrypted.session.lock().close() {
             let _ = self.stream.try_write(&message);
@@ -161,7 +161,7 @@ impl Drop for Transport {
     }
 }
 
-/// Moves bytes from the start of a part into `block`. Returns their number.
+/// Moves bytes from the start of a part into `block`, and returns how many were moved.
 fn fill(part: &mut Part, block: &mut [u8]) -> io::Result<usize> {
     let count = part.len().min(block.len());
     match part {

@@ -1,4 +1,5 @@
-//! The TLS handshake with a client, which has not proved anything yet.
+//! The server side of the TLS handshake. The client is not authenticated yet, so the memory and CPU time that
+//! it can consume are limited.
 
 use std::{io, sync::Arc};
 
@@ -20,29 +21,30 @@ use crate::{
     blocking::block_in_place_if, frame_reader::SLOW_AFTER, memory::Memory, tls::session::TlsSession,
 };
 
-/// Number of bytes of an unfinished message that need no share of the memory for handshakes. Usual chains of
-/// certificates are shorter, so an attack cannot keep their clients out.
+/// Number of bytes of an incomplete message that may be buffered without reserving handshake memory. Typical
+/// certificate chains are shorter, so an attacker who exhausts that memory cannot lock out ordinary clients.
 const FREE: usize = 8 << 10;
 
-/// Memory that a handshake holds for an unfinished message, and the time at which it first needed some.
+/// The memory that a handshake has reserved for an incomplete message, and the time of its first reservation.
 type Held = Option<(OwnedSemaphorePermit, Instant)>;
 
 impl Transport {
     /// Performs the TLS handshake with a client. Returns the connection and the client's certificate.
     ///
-    /// A forged chain of certificates takes milliseconds. So with `turns`, each step takes a permit, and
-    /// leaves the worker.
+    /// Verifying a forged certificate chain can take milliseconds. If `turns` is given, each step therefore
+    /// acquires a permit from it and runs off the worker thread.
     ///
     /// # Errors
-    /// The client left, sent no TLS, or could not agree with this node. It gets a message about the reason.
+    /// The client disconnected, did not speak TLS, or the negotiation failed. The client is sent an alert
+    /// with the reason.
     pub(crate) async fn accept(
         stream: TcpStream,
         config: Arc<ServerConfig>,
         memory: &Memory,
         turns: Option<&Semaphore>,
     ) -> io::Result<(Self, Option<Vec<u8>>)> {
-        // Until the first bytes arrive, a silent client costs only its socket.
-        // tokio takes a new socket for readable, so this looks for a byte.
+        // Wait for the first byte, so that a silent client costs only its socket. This uses `peek` because
+        // Tokio assumes that a new socket is readable.
         stream.peek(&mut [0]).await?;
         let mut session = TlsSession::new(config)?;
         let mut held = None;
@@ -66,13 +68,14 @@ impl Transport {
                 }
                 received => received,
             };
-            // After an error, this tells the client about the reason.
+            // After an error, this sends the alert to the client.
             let sent = send_all(&stream, &session.take_outgoing()).await;
             if received?.is_none() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             sent?;
-            // A client that sends byte by byte wakes this worker only once for each TLS record.
+            // With this threshold, a client that sends byte by byte wakes the worker only once per TLS
+            // record.
             threshold.set_exactly(&stream, session.missing())?;
         }
         let certificate = session.certificate().map(<[u8]>::to_vec);
@@ -83,12 +86,12 @@ impl Transport {
     }
 }
 
-/// Extends the memory of a handshake to `bytes` bytes.
+/// Grows the memory reservation of a handshake to `bytes` bytes.
 ///
 /// # Errors
-/// No memory is free, or little is free and this handshake is slow.
+/// The handshake memory is exhausted, or it is running low and this handshake is slow.
 fn hold(held: &mut Held, bytes: usize, memory: &Memory) -> io::Result<()> {
-    let low = || io::Error::other("memory for handshakes is low: raise queued.max.request.bytes");
+    let low = || io::Error::other("memory for TLS handshakes is low: raise queued.max.request.bytes");
     let reserve = |bytes| memory.try_reserve_handshake(bytes).ok_or_else(low);
     match held {
         None if bytes > FREE => *held = Some((reserve(bytes)?, Instant::now())),
@@ -101,7 +104,7 @@ fn hold(held: &mut Held, bytes: usize, memory: &Memory) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes all bytes. The caller limits the time.
+/// Writes all bytes. The caller is responsible for the timeout.
 async fn send_all(stream: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         stream.writable().await?;

@@ -1,4 +1,4 @@
-//! Calls on sockets that no library has a safe form of (ADR 0022 and 0046).
+//! Socket system calls for which no library has a safe wrapper (ADR 0022 and 0046).
 
 use std::{
     io,
@@ -7,7 +7,7 @@ use std::{
 
 use libc::c_int;
 
-/// Sets an option whose value has no pointers.
+/// Sets a socket option. The value must not contain pointers.
 #[expect(unsafe_code, reason = "no library has a safe call for this; see SAFETY")]
 pub(crate) fn set_option(socket: &impl AsFd, level: c_int, name: c_int, value: &[u8]) -> io::Result<()> {
     let socket = socket.as_fd().as_raw_fd();

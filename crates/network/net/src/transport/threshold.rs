@@ -1,4 +1,5 @@
-//! Lets the kernel report a socket as readable only when many bytes wait (ADR 0022).
+//! Sets a socket's receive low-water mark (`SO_RCVLOWAT`), so that a large request does not wake the reader
+//! for every packet (ADR 0022).
 
 use std::{
     io,
@@ -10,11 +11,11 @@ use super::option::set_option;
 
 /// Minimum number of bytes that justifies the system calls for a threshold.
 const WORTHWHILE: usize = 16 << 10;
-/// Maximum threshold in bytes. Clients may send twice as much at the start of a connection, so they can go
-/// on.
+/// Maximum threshold in bytes. A client may send twice as much at the start of a connection, so it can always
+/// reach the threshold.
 const MAX: usize = 32 << 10;
 
-/// Number of received bytes from which the kernel reports a socket as readable.
+/// The number of bytes that must have arrived before the kernel reports the socket as readable.
 pub(super) struct Threshold(AtomicI32);
 
 impl Default for Threshold {
@@ -24,18 +25,18 @@ impl Default for Threshold {
 }
 
 impl Threshold {
-    /// Sets the threshold for a reader that needs `missing` more bytes. The kernel reports the end of a
-    /// connection at any threshold. If the receive buffer is too small for it, the kernel reports a full
-    /// buffer.
+    /// Sets the threshold for a reader that needs `missing` more bytes. Regardless of the threshold, the
+    /// kernel still reports the socket as readable when the connection is closed or the receive buffer is
+    /// full.
     ///
     /// # Errors
-    /// The kernel keeps a higher threshold, so the reader could wait forever.
+    /// The threshold could not be lowered, so the reader might wait forever.
     pub(super) fn set(&self, socket: &impl AsFd, missing: usize) -> io::Result<()> {
         self.set_exactly(socket, if missing < WORTHWHILE { 1 } else { missing.min(MAX) })
     }
 
-    /// Sets the threshold to `bytes`, also if they are few. Only for handshakes: it would cost
-    /// more system calls than it saves for requests.
+    /// Sets the threshold to exactly `bytes`, however small. Use this only for handshakes, because for
+    /// requests it would cost more system calls than it saves.
     ///
     /// # Errors
     /// See [`set`](Self::set).
@@ -45,11 +46,11 @@ impl Threshold {
         if bytes == old {
             return Ok(());
         }
-        // If enough bytes wait already, the kernel reports them again.
+        // If enough bytes have already arrived, the kernel reports the socket as readable again.
         match set_option(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, &bytes.to_ne_bytes()) {
             Ok(()) => self.0.store(bytes, Ordering::Relaxed),
             Err(error) if bytes < old => return Err(error),
-            // The reader only wakes up more often.
+            // Failing to raise the threshold is harmless: the reader just wakes up more often.
             Err(_) => {}
         }
         Ok(())
@@ -81,7 +82,7 @@ mod tests {
         let threshold = Threshold::default();
         let short = Duration::from_millis(20);
 
-        // tokio takes a new socket for readable until a read finds nothing.
+        // Tokio assumes that a new socket is readable until a read finds nothing.
         read_available(&socket, &mut [0]).expect_err("nothing was sent");
         threshold.set(&socket, 1 << 20).expect("set");
         client.write_all(&[1; 1000]).await.expect("sent");

@@ -1,7 +1,7 @@
-//! Calls of the system's library `libgssapi_krb5`. Its interface is GSS-API (RFC 2744), with the functions of
-//! MIT Kerberos 1.11 for credential stores.
+//! Bindings to the system library `libgssapi_krb5`: GSS-API (RFC 2744), plus the credential store extensions
+//! of MIT Kerberos 1.11.
 //!
-//! All other code is safe: each handle has one owner, which releases it.
+//! The wrappers are safe to use from other code, because each handle has a single owner, which releases it.
 #![expect(unsafe_code, reason = "the library has a C interface (docs/adr/0021)")]
 
 use std::{
@@ -17,14 +17,14 @@ use ottla_security_core::sasl::SecurityContext;
 /// File name of the library.
 const FILE: &str = "libgssapi_krb5.so.2";
 
-/// The bits of a status that stand for errors.
+/// The bits of a major status that indicate an error.
 const ERRORS: Status = 0xffff_0000;
-/// The bit of a status that stands for a missing token of the other side.
+/// The bit of a major status that indicates that another token from the peer is needed.
 const CONTINUE_NEEDED: Status = 1;
-/// Maximum number of texts for one status.
+/// Maximum number of messages to retrieve for one status.
 const MAX_TEXTS: usize = 5;
 
-/// The client wants the server to prove who it is, and wants to sign messages.
+/// The flags with which the client requests mutual authentication and message integrity.
 const MUTUAL_AND_INTEGRITY: u32 = 2 | 32;
 const INITIATE: c_int = 1;
 const ACCEPT: c_int = 2;
@@ -89,7 +89,8 @@ impl ObjectId {
     }
 }
 
-/// Declares the functions of the library. The first argument of each is the place for the code of an error.
+/// Declares the functions of the library. The first argument of each is an output parameter for the minor
+/// status.
 macro_rules! functions {
     ($($name:ident: ($($type:ty),*);)*) => {
         struct Functions {
@@ -130,7 +131,7 @@ functions! {
     release_buffer: (*mut Buffer);
 }
 
-/// This function has another first argument than the rest.
+/// The type of `gss_display_status`, which is loaded separately from the other functions.
 type DisplayStatus =
     unsafe extern "C" fn(*mut Status, Status, c_int, *const ObjectId, *mut u32, *mut Buffer) -> Status;
 
@@ -138,7 +139,7 @@ type DisplayStatus =
 pub(super) struct Library {
     functions: Functions,
     display_status: DisplayStatus,
-    /// The functions belong to it.
+    /// Keeps the library loaded, so that the function pointers stay valid.
     _library: libloading::Library,
 }
 
@@ -149,14 +150,15 @@ impl fmt::Debug for Library {
 }
 
 impl Library {
-    /// Returns the library. Loads it with the first call.
+    /// Returns the library, which is loaded on the first call.
     pub(super) fn load() -> Result<&'static Self, String> {
         static LOADED: OnceLock<Result<Library, String>> = OnceLock::new();
         LOADED.get_or_init(Self::open).as_ref().map_err(Clone::clone)
     }
 
     fn open() -> Result<Self, String> {
-        // A static program that loads a library would have two C libraries, which disturb each other.
+        // If a statically linked program loaded a shared library, it would contain two conflicting copies of
+        // libc.
         if cfg!(target_feature = "crt-static") {
             return Err("GSSAPI does not work with this binary, because it is static. Use the container image, the package \
                         for Debian, or a binary of scripts/build"
@@ -190,7 +192,8 @@ impl Library {
         Err(texts.collect::<Vec<_>>().join(": "))
     }
 
-    /// Returns the texts for a status. `kind` is 1 for a status of GSS-API, and 2 for a code of Kerberos.
+    /// Returns the messages for a status. `kind` is 1 for a GSS-API (major) status, and 2 for a Kerberos
+    /// (minor) status.
     fn describe(&self, status: Status, kind: c_int) -> Vec<String> {
         let mut texts = Vec::new();
         let mut more = 0;
@@ -226,7 +229,7 @@ impl Library {
         }
     }
 
-    /// Reads a name.
+    /// Imports a name into the library's internal form.
     pub(super) fn name(&'static self, text: &str, kind: NameType) -> Result<Owned, String> {
         let kind = ObjectId::new(match kind {
             // 1.2.840.113554.1.2.2.1 and 1.2.840.113554.1.2.1.4.
@@ -248,7 +251,7 @@ impl Library {
 
 type Release = unsafe extern "C" fn(*mut Status, *mut Handle) -> Status;
 
-/// A name or a credential of the library. It is released with this value.
+/// An owned handle to a GSS-API name or credential, which is released on drop.
 pub(super) struct Owned {
     handle: Handle,
     release: Release,
@@ -285,8 +288,9 @@ impl Drop for Owned {
 pub(super) struct Credential(Owned);
 
 impl Credential {
-    /// Opens a credential: to connect if `connects` is true, else to accept clients. `store` has the places
-    /// of keys and tickets. If it is empty, these are the places in the library's configuration.
+    /// Acquires a credential, for initiating connections if `connects` is true, and otherwise for accepting
+    /// them. `store` gives the locations of the keytab and the ticket cache. If it is empty, the library uses
+    /// the locations from its own configuration.
     pub(super) fn acquire(
         library: &'static Library,
         principal: Option<&str>,
@@ -326,7 +330,7 @@ impl Credential {
     }
 }
 
-/// One side of an exchange.
+/// A GSS-API security context, on the client or the server side.
 pub(super) struct Context {
     handle: Handle,
     credential: Credential,
@@ -345,7 +349,7 @@ impl fmt::Debug for Context {
 }
 
 impl Context {
-    /// Begins an exchange: with the service, or with a client if there is no service.
+    /// Creates a client context for `service`, or a server context if `service` is `None`.
     pub(super) fn new(credential: Credential, service: Option<Owned>) -> Self {
         Self { handle: null_mut(), credential, service, is_complete: false }
     }
@@ -470,7 +474,7 @@ impl Drop for Context {
 /// read the environment.
 ///
 /// # Errors
-/// The process has more than one thread, or the system does not tell.
+/// The process has more than one thread, or its threads cannot be counted.
 pub fn use_config_file(path: &str) -> Result<(), String> {
     let threads = fs::read_dir("/proc/self/task").map_err(|e| format!("cannot count the threads: {e}"))?;
     if threads.count() != 1 {

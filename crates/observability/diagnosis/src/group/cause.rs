@@ -1,4 +1,4 @@
-//! The reasons why a group stands still in a partition, or seems to.
+//! The reasons why a group is stalled in a partition, or seems to be.
 
 use ottla_report::{
     GroupLag, Queue, QueueLimit,
@@ -7,7 +7,8 @@ use ottla_report::{
 
 use super::Position;
 
-/// A reason. Among findings of one severity, the earlier reason is the verdict. `words.rs` explains each.
+/// The reason for a finding. Among findings of equal severity, the earlier variant becomes the group's
+/// verdict. `words.rs` has the message for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     NoLeader,
@@ -55,7 +56,8 @@ fn of_log(position: &Position<'_>, log: &Log) -> Option<Cause> {
     match position.place.offset {
         _ if log.stalled > 0 => Some(Cause::NotReplicated),
         offset if offset > log.end => Some(Cause::BeyondEnd),
-        // Many clients commit the offset of a transaction's marker, so one deleted offset proves no loss.
+        // Many clients commit the offset of a transaction marker, so a single deleted offset does not prove
+        // that a record was lost.
         offset if offset >= 0 && offset < log.start.saturating_sub(1) => Some(Cause::RecordsLost),
         _ => None,
     }
@@ -80,7 +82,8 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &Log) -> Option<Cause>
     let motion = position.place.motion;
     let is_late = age.is_old() || (!age.is_exact && motion == Motion::Still);
     let reads_committed = position.queue.is_none_or(|queue| queue.undecided_from.is_some());
-    // Timestamps can be old although the records are new, so an offset that moves is never held.
+    // Timestamps can be old although the records are new, so a group whose offset moves never counts as
+    // stalled.
     let stands = is_late && motion != Motion::Moves;
     if stands && reads_committed && position.waiting() == Some(log.stable) {
         return Some(Cause::Transaction);
@@ -95,7 +98,8 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &Log) -> Option<Cause>
     })
 }
 
-/// A busy queue often reaches its limits, and has keys that wait. They are causes only if its start stands.
+/// A busy share partition often reaches its limits and has keys that wait, so these normally count as causes
+/// only if its start offset is stalled (`stands`).
 fn of_queue(queue: &Queue, stands: bool) -> Option<Cause> {
     let is_jammed = matches!(queue.full, Some(QueueLimit::Waiting | QueueLimit::Memory)) && queue.held == 0;
     if is_jammed || (stands && queue.full.is_some()) {

@@ -15,7 +15,7 @@ use crate::{PATIENCE_MS, text::duration};
 pub struct Age {
     /// Milliseconds; 0 if no record waits.
     pub ms: i64,
-    /// False if the true age may be any higher.
+    /// False if `ms` is only a lower bound.
     pub is_exact: bool,
 }
 
@@ -43,14 +43,14 @@ impl fmt::Display for Age {
     }
 }
 
-/// All facts about a group in one partition.
+/// Everything that is known about a group in one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Position<'a> {
     /// Name of the topic.
     pub topic: &'a str,
-    /// The group's place. In a share group, its offset is the first one that is not finished.
+    /// The group's offset and assignment. In a share group, the offset is the first one that is not finished.
     pub place: Place,
-    /// The log at that place. `None` if no leader has answered.
+    /// The state of the log at that offset. `None` if no leader has responded.
     pub log: Option<&'a Log>,
     /// The state of a share partition.
     pub queue: Option<&'a Queue>,
@@ -73,14 +73,14 @@ impl Position<'_> {
         let log = self.log?;
         let first = self.place.offset.max(log.start);
         match log.next {
-            // A queue with `read_uncommitted` also delivers aborted records.
+            // A share group with `read_uncommitted` also receives aborted records.
             Next::Nothing => self.queue.is_some_and(|queue| queue.open > 0).then_some(first),
             Next::Record { offset, .. } => Some(offset),
             Next::Unknown | Next::Tiered(_) => Some(first),
         }
     }
 
-    /// Returns the number of offsets from that record on. `None` if it is unknown.
+    /// Returns the number of offsets from the [`waiting`](Self::waiting) record on. `None` if it is unknown.
     #[must_use]
     pub fn lag(&self) -> Option<i64> {
         let end = self.log?.end;
@@ -89,17 +89,17 @@ impl Position<'_> {
         (self.place.offset >= 0).then_some(lag.max(0))
     }
 
-    /// True if that record is young, even if the group has no offset.
+    /// True if the waiting record is younger than [`PATIENCE_MS`], even if the group has no offset.
     pub(super) fn has_new_record(&self) -> bool {
         self.log.is_some_and(|log| matches!(log.next, Next::Record { age_ms: Some(..PATIENCE_MS), .. }))
     }
 
-    /// Returns the age of that record.
+    /// Returns the age of the waiting record.
     #[must_use]
     pub fn age(&self) -> Age {
         match (self.lag(), self.log.map(|log| log.next)) {
             (Some(0), _) => Age { ms: 0, is_exact: true },
-            // A timestamp far in the future tells nothing about the wait.
+            // A timestamp far in the future says nothing about how long the record has waited.
             (Some(_), Some(Next::Record { age_ms: Some(ms), .. })) => {
                 Age { ms: ms.max(0), is_exact: ms > -PATIENCE_MS }
             }

@@ -14,7 +14,8 @@ use crate::{
     text::{count, duration, number, sentence},
 };
 
-/// The facts of one partition. Those that its cause does not need may be empty.
+/// The data about one partition from which a finding is worded. Fields that the cause does not need may be
+/// empty.
 struct Evidence<'a> {
     at: TopicPartition,
     position: &'a Position<'a>,
@@ -60,7 +61,8 @@ impl Evidence<'_> {
         }
     }
 
-    /// Gives members time for a new partition, and for their first commit.
+    /// Lowers the severity to a note while the waiting record is new, which gives members time to discover a
+    /// new partition and to make their first commit.
     fn unless_new(&self, severity: Severity) -> Severity {
         if self.position.has_new_record() { Note } else { severity }
     }
@@ -82,7 +84,7 @@ impl Evidence<'_> {
     fn silent_leader(&self) -> Finding {
         let fact = format!("No leader answers for {}, so the lag there is unknown.", self.at);
         Finding::new(Unknown, "lag unknown", fact)
-            .remedy(&format!("If this lasts, check broker {}.", self.position.place.leader))
+            .remedy(&format!("If this persists, check broker {}.", self.position.place.leader))
     }
 
     fn not_replicated(&self) -> Finding {
@@ -118,7 +120,7 @@ impl Evidence<'_> {
     fn records_lost(&self) -> Finding {
         let lost = number(self.log.start - self.position.place.offset);
         let fact = format!("Up to {lost} records of {} were deleted before the group read them.", self.at);
-        // Kafka Streams commits and then purges, which can happen between two questions of the diagnosis.
+        // Kafka Streams commits and then purges, and both can happen between two requests of the diagnosis.
         let keeps_up = self.position.place.motion == Motion::Moves && self.position.age().is_young();
         Finding::new(
             if self.group.members > 0 && !keeps_up { Warning } else { Note },
@@ -157,7 +159,7 @@ impl Evidence<'_> {
             format!("No member has {}, although it has records.", self.at),
         )
         .remedy(
-            "Clients find new partitions within metadata.max.age.ms. If this lasts, check their assignor.",
+            "Clients find new partitions within metadata.max.age.ms. If this persists, check their assignor.",
         )
     }
 
@@ -173,11 +175,11 @@ impl Evidence<'_> {
             ),
             Some(QueueLimit::Waiting) => (
                 "too many wait for a retry or for their key",
-                "Mend the failing jobs, or let members reject them.",
+                "Fix the failing jobs, or let members reject them.",
             ),
             Some(QueueLimit::Memory) => (
                 "the broker's memory for waiting records is used up",
-                "Mend the failing jobs of its queues, or give the broker more memory.",
+                "Fix the failing jobs of its queues, or give the broker more memory.",
             ),
         };
         let fact = format!("The queue delivers no further records of {}, because {limit}.", self.at);
@@ -209,7 +211,7 @@ impl Evidence<'_> {
     fn stuck(&self) -> Finding {
         let offset = number(self.position.place.offset);
         let fact = format!(
-            "The group has stood at offset {offset} for over {}. {}",
+            "The group has been stuck at offset {offset} for over {}. {}",
             duration(PATIENCE_MS),
             self.lag()
         );
@@ -266,7 +268,7 @@ impl Evidence<'_> {
     fn not_loaded(&self) -> Finding {
         let fact = format!("The leader of {} has not reported the queue's state.", self.at);
         Finding::new(Unknown, "not loaded", fact).remedy(
-            "That takes up to a minute after a reset or an election. If it lasts, check the leader's log.",
+            "That takes up to a minute after a reset or an election. If it persists, check the leader's log.",
         )
     }
 

@@ -1,4 +1,5 @@
-//! Asks a coordinator for the partitions of a group's members, in one form for all four types.
+//! Gets the partitions that are assigned to a group's members from its coordinator, in a common form for all
+//! four group types.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -19,7 +20,7 @@ use crate::Broker;
 /// The partitions of a group's members.
 #[derive(Default)]
 pub(super) struct Assignment {
-    /// The topics that concern the group, each with the partitions that members have.
+    /// The topics that the group uses, each with the partitions that are assigned to members.
     pub(super) topics: BTreeMap<Arc<str>, HashSet<i32>>,
     /// True if the members still wait for their first partitions, although their topics exist.
     pub(super) is_due: bool,
@@ -65,7 +66,7 @@ pub(super) fn is_opaque(group: &ListedGroup) -> bool {
     group.group_type == GroupType::Classic && group.members > 0 && &*group.protocol_type != "consumer"
 }
 
-/// Returns `None` if the coordinator cannot tell.
+/// Returns the assignment of a group. `None` if the coordinator cannot provide it.
 pub(super) async fn ask(broker: &Broker, image: &Image, group: &ListedGroup) -> Option<Assignment> {
     let id = &group.group_id;
     let groups = &broker.groups;

@@ -10,7 +10,7 @@ use crate::Detail;
 /// Maximum bytes of a line, without its group label and its topic's name.
 const LINE: usize = 100;
 
-/// A group on the page.
+/// A group with the level of detail at which the metrics page shows it.
 struct Shown<'a> {
     group: &'a Group,
     detail: Detail,
@@ -31,8 +31,9 @@ impl Group {
     }
 }
 
-/// Chooses the detail of each group, up to `wanted`. Topics come before partitions, groups with members
-/// before others, and small groups before large ones. So the choice seldom changes between two pages.
+/// Chooses the level of detail for each group, up to `wanted` and within `room` bytes. Topic detail has
+/// priority over partition detail, groups with members over empty ones, and small groups over large ones, so
+/// that the choice rarely changes between two scrapes.
 fn choose(groups: &[Arc<Group>], wanted: Detail, mut room: usize) -> Vec<Shown<'_>> {
     let mut shown: Vec<_> = groups.iter().map(|group| Shown { group, detail: Detail::Broker }).collect();
     let rank = |group: &Group| (group.listed.members == 0, group.offset_count());
@@ -97,7 +98,7 @@ impl Groups {
             text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
         for Shown { group, detail } in shown {
             let is_rebalancing = !matches!(group.listed.state, "Stable" | "Empty");
-            // An alert needs each 1.
+            // A value of 1 is written at any level of detail, because alerts depend on it.
             if is_rebalancing || *detail >= Detail::Topic {
                 rebalancing.sample(&group.labels(), u8::from(is_rebalancing));
             }

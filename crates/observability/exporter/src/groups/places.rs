@@ -1,4 +1,4 @@
-//! The places of groups in their partitions, for the diagnosis.
+//! Collects the offset and assignment of each group in each of its partitions, for the diagnosis.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{Broker, report::is_below_minimum};
 
-/// Maximum number of places in a report. Up to four brokers share it. Further groups stay unknown.
+/// Maximum number of group positions in a report, which is divided among up to four brokers. Further groups
+/// are reported as unknown.
 const MAX_PLACES: usize = 100_000;
 
 impl Groups {
@@ -41,7 +42,8 @@ impl Groups {
                 shown.is_opaque = assignments::is_opaque(&group.listed);
                 shown.lacks_assignment = assignment.is_none();
                 let assignment = assignment.unwrap_or_default();
-                // Only a heartbeat shows a group a new topic, and a share group is always stable.
+                // A group only notices a new topic at its next heartbeat, and a share group always reports
+                // itself as stable.
                 if assignment.is_due && shown.state == "Stable" {
                     shown.state = "Assigning".to_owned();
                 }
@@ -61,7 +63,8 @@ impl Groups {
     /// Returns the groups with an offset in a partition for which no leader has answered.
     pub(crate) fn with_unknown_lag(&self) -> Vec<String> {
         let is_unknown = |topic: &super::Topic| {
-            // An end may be that of an earlier look, but a start is always new.
+            // An end offset may be cached from an earlier poll, but a start offset is always fresh, so it
+            // proves that a leader has responded.
             let has_answered =
                 |index| self.starts.contains_key(&TopicPartition::new(topic.name.clone(), index));
             self.offsets(topic, Lag::Waiting).any(|(index, _, lag)| lag.is_none() || !has_answered(index))
@@ -72,7 +75,7 @@ impl Groups {
         })
     }
 
-    /// Notes the offsets of all groups that have members.
+    /// Records the offsets of all groups that have members in `motions`.
     pub(crate) fn note_motions(&self, motions: &mut Motions, now: Duration) {
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
             for group in self.groups.iter().filter(|group| group.listed.members > 0) {

@@ -1,4 +1,4 @@
-//! Answers the probes of the diagnosis: which record waits at an offset, and how old it is.
+//! Answers the probes of the diagnosis, which ask for the next record at a group's offset and for its age.
 
 use std::time::Duration;
 
@@ -8,12 +8,14 @@ use ottla_types::{Clock, Offset, TopicPartition};
 
 use super::is_below_minimum;
 
-/// Time for the looks into logs of one request. Later probes get only the offsets of their logs.
+/// Time that one request may spend reading logs. Later probes only get the offsets of their logs.
 const LOOK_TIME: Duration = Duration::from_millis(250);
-/// Number of looks that a request gets however long they take. So a busy machine still judges a few groups.
+/// Number of log reads that a request gets regardless of the time limit, so that a few groups can be
+/// diagnosed even on a busy machine.
 const SURE_LOOKS: usize = 64;
 
-/// Returns one answer for each probe: `None` unless this broker leads the partition. May wait for disks.
+/// Returns one result for each probe, which is `None` unless this broker leads the partition. May block on
+/// disk I/O.
 pub(super) fn answer(replicas: &ReplicaManager, probes: &[Probe], clock: &dyn Clock) -> Vec<Option<Log>> {
     let image = replicas.image();
     let deadline = clock.monotonic() + LOOK_TIME;
@@ -49,7 +51,8 @@ pub(super) fn answer(replicas: &ReplicaManager, probes: &[Probe], clock: &dyn Cl
     probes.iter().map(answer).collect()
 }
 
-/// Never downloads from the bucket, because a page that renews itself would do so again and again.
+/// Finds the next record at or after `from`. It never downloads from remote storage, because a page that
+/// refreshes itself would repeat the download every time.
 fn look(replica: &Replica, view: &View, from: Offset, now_ms: i64) -> Next {
     let age = |timestamp: i64| (timestamp >= 0).then(|| now_ms.saturating_sub(timestamp));
     let is_tiered = from < view.local_start;

@@ -1,4 +1,4 @@
-//! The states of all topics, from this broker's metadata.
+//! Computes the health of all topics from this broker's metadata.
 
 use std::{cell::LazyCell, collections::BTreeMap};
 
@@ -58,7 +58,7 @@ fn has_throttle(image: &Image) -> bool {
         || rates.filter_map(|rate| rate?.parse().ok()).any(Rates::is_own)
 }
 
-/// True if the replica's partition has too few in-sync replicas for its high watermark to move.
+/// True if the replica's partition has too few in-sync replicas for its high watermark to advance.
 pub(crate) fn is_below_minimum(image: &Image, replica: &Replica) -> bool {
     let known = image.partition(&replica.name().topic, replica.name().partition);
     known.is_some_and(|it| it.isr.len() < replica.settings().min_insync_replicas.min(it.replicas.len()))

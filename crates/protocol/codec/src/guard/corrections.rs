@@ -9,8 +9,8 @@ use crate::text;
 
 /// Changes to a body before it is decoded. Well-formed bodies need no changes and no allocation.
 ///
-/// Kafka accepts two things that kafka-protocol's decoders refuse. These are strings that are not UTF-8, and
-/// nulls written as other negative numbers than -1.
+/// Kafka accepts two things that kafka-protocol's decoders refuse: strings that are not UTF-8, and nulls
+/// encoded as negative numbers other than -1.
 #[derive(Debug, Default)]
 pub struct Corrections {
     /// The body with every null in the form that the decoders expect, or `None` if all nulls have that form.

@@ -6,10 +6,11 @@
 //! has at least the bytes that its smallest possible elements need. Decoding such a body allocates at most a
 //! constant multiple of the received bytes.
 //!
-//! The check reads lengths and tests if strings are UTF-8. It skips bytes and records. Its recursion follows
-//! the schema, so no input can make it deeper.
+//! The check reads lengths and tests whether strings are UTF-8, but skips the contents of bytes and records
+//! fields. Its recursion depth is bounded by the schema, not by the input.
 //!
-//! Kafka accepts some requests that the decoders refuse. The check collects the [`Corrections`] for these.
+//! Kafka accepts some requests that the decoders refuse. For these, the check collects [`Corrections`] that
+//! make them decodable.
 
 mod corrections;
 mod shape;
@@ -26,18 +27,19 @@ use walk::Walk;
 pub struct Limits {
     /// The maximum number of elements in one array.
     pub max_array_elements: u32,
-    /// The maximum number of structures, strings and byte strings in all arrays of a body together. Numbers
-    /// are not counted, because they need no more memory than bytes in the frame.
+    /// The maximum total number of structures, strings and byte strings in all arrays of a body. Numeric
+    /// elements are not counted, because they take no more space in memory than in the frame.
     pub max_elements: u32,
-    /// The maximum number of numbers in all arrays of a body together.
+    /// The maximum total number of numeric elements in all arrays of a body.
     pub max_numbers: u32,
     /// The maximum number of tags in one tag section.
     pub max_tags: u32,
-    /// The maximum length of a string in bytes. Strings that are not UTF-8 are measured after U+FFFD was
-    /// inserted, which has three bytes. A longer string would not fit into any response or record.
+    /// The maximum length of a string in bytes, because a longer string would not fit into any response or
+    /// record. A string that is not UTF-8 is measured after its malformed parts are replaced by U+FFFD, which
+    /// takes three bytes.
     pub max_string: u32,
-    /// The maximum number of unknown tags in a whole body. An unknown tag costs the sender two bytes, but
-    /// here an entry in a map. Clients send none.
+    /// The maximum number of unknown tags in a whole body. An unknown tag costs the sender only two bytes,
+    /// but costs the decoder an entry in a map. Regular clients send none.
     pub max_unknown_tags: u32,
 }
 
@@ -54,17 +56,17 @@ impl Limits {
     };
 }
 
-/// The place and the reason of a refusal.
+/// Where and why a body was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{fault} (at byte {at})")]
 pub struct GuardError {
-    /// The number of bytes before the fault.
+    /// The byte offset of the error in the body.
     pub at: usize,
-    /// The kind of fault.
+    /// The kind of error.
     pub fault: BodyError,
 }
 
-/// The faults that a body can have.
+/// The ways in which a body can be invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// No API has this key.
@@ -74,7 +76,7 @@ pub enum BodyError {
     #[error("version {0} does not exist")]
     UnsupportedVersion(i16),
     /// The body ends in the middle of a field.
-    #[error("the body ends, but {needed} more bytes are needed")]
+    #[error("the body is truncated in a field that needs {needed} bytes")]
     Ends {
         /// The number of bytes that the field needs.
         needed: usize,
@@ -88,7 +90,7 @@ pub enum BodyError {
     /// A string is longer than the limit.
     #[error("a string has {0} bytes, which is too long")]
     StringTooLong(u32),
-    /// An array has more elements than the limit, or all arrays together have.
+    /// One array, or all arrays together, have more elements than the limit.
     #[error("{0} array elements are too many")]
     TooManyElements(u32),
     /// The elements of an array cannot fit into the remaining bytes.
@@ -100,7 +102,7 @@ pub enum BodyError {
         remaining: usize,
     },
     /// There are more tags than the limit.
-    #[error("{0} tags are too many")]
+    #[error("too many tagged fields: {0}")]
     TooManyTags(u32),
     /// The schema has this tag, but not in this version.
     #[error("this version has no tag {0}")]
@@ -114,8 +116,8 @@ pub enum BodyError {
 /// body are ignored, as in Kafka.
 ///
 /// # Errors
-/// Returns an error if the body is truncated, has larger lengths than its bytes can hold or exceeds `limits`.
-/// The same is true for an unknown API or version.
+/// Returns an error if the body is truncated, declares lengths that exceed its size, or exceeds `limits`, or
+/// if the API or version is unknown.
 pub fn check(key: i16, version: i16, body: &[u8], limits: &Limits) -> Result<Corrections, GuardError> {
     run(shapes::request(key), key, version, body, limits)
 }

@@ -91,12 +91,12 @@ impl<L: Copy> Field<L> {
         Self { kind, versions: (from, to), nullable: (1, 0), tagged_from: i16::MAX, tag: 0, label }
     }
 
-    /// Returns the field with the change that it may be null in the versions `from..=to`.
+    /// Makes the field nullable in the versions `from..=to`.
     pub(crate) const fn nullable(self, from: i16, to: i16) -> Self {
         Self { nullable: (from, to), ..self }
     }
 
-    /// Returns the field with the change that it is in the tag section as `tag`, since version `from`.
+    /// Makes the field a tagged field with `tag`, starting with version `from`.
     pub(crate) const fn tagged(self, tag: u16, from: i16) -> Self {
         Self { tagged_from: from, tag, ..self }
     }

@@ -21,14 +21,14 @@ use crate::{
 pub(crate) type MessageShape = guard::MessageShape<Label>;
 type Field = guard::Field<Label>;
 
-/// A field's name in JSON, and the meaning of its bytes.
+/// A field's name in JSON, and how its bytes are interpreted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label {
     name: &'static str,
     meaning: Meaning,
 }
 
-/// The meaning of a value with a fixed number of bytes.
+/// How the bytes of a fixed-size value are interpreted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Meaning {
     Bool,
@@ -37,7 +37,7 @@ pub(crate) enum Meaning {
     Float,
     /// A UUID.
     Id,
-    /// The value has no fixed number of bytes.
+    /// The value does not have a fixed size.
     Other,
 }
 
@@ -76,7 +76,7 @@ pub enum Json {
 }
 
 impl Json {
-    /// Returns a field of an object, or `None` if this is no object or has no such field.
+    /// Returns a field of an object, or `None` if this is not an object or has no such field.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Self> {
         let Self::Object(fields) = self else { return None };
         fields.iter_mut().find(|(field, _)| *field == name).map(|(_, value)| value)
@@ -136,7 +136,7 @@ pub fn read_metadata(frame: &Bytes) -> Result<(&'static str, i16, Json), DecodeE
 pub fn read_control(kind: ControlType, value: &Bytes) -> Result<Json, DecodeError> {
     let name = match kind {
         ControlType::Abort | ControlType::Commit => {
-            return Err(DecodeError::Head("a transaction marker is no record of raft"));
+            return Err(DecodeError::Head("a transaction marker is not a raft control record"));
         }
         ControlType::LeaderChange => "LeaderChangeMessage",
         ControlType::SnapshotHeader => "SnapshotHeaderRecord",

@@ -53,8 +53,8 @@ impl MetadataRecord {
             Self::RegisterBroker(_) => 1,
             Self::Partition(_) | Self::PartitionChange(_) if level >= ELR => 2,
             Self::Partition(_) | Self::PartitionChange(_) if level >= DIRECTORIES => 1,
-            // Here the version depends on the changed field, not on the level. Each field came with its own
-            // version.
+            // Here the version depends on the changed field, not on the level, because each field was
+            // introduced with its own record version.
             Self::BrokerRegistrationChange(change) if change.cordoned_log_dirs.is_some() => 3,
             Self::BrokerRegistrationChange(change) if !change.log_dirs.is_empty() => 2,
             Self::BrokerRegistrationChange(change) if change.in_controlled_shutdown != 0 => 1,

@@ -7,7 +7,7 @@ use crate::messages::OttlaSchemasRequest;
 pub enum SchemasAction {
     /// Returns committed batches from the offset on. Waits for some if there are none.
     Read = 0,
-    /// Returns an offset before which all acknowledged records are.
+    /// Returns an end offset: all acknowledged records are below it.
     FindEnd = 1,
     /// Appends the batch with acks=all, but only if the log ends at the offset.
     Append = 2,

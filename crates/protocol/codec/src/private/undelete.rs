@@ -1,4 +1,5 @@
-//! The field of CreateTopics with which `ottla remote undelete` brings back a topic (docs/adr/0040).
+//! The private tagged field of CreateTopics with which `ottla remote undelete` restores a topic
+//! (docs/adr/0040).
 
 use bytes::Buf;
 use uuid::Uuid;

@@ -45,7 +45,7 @@ pub(crate) fn get_uuid<B: ByteBuf>(buf: &mut B) -> Result<Uuid> {
 
 pub(crate) fn get_uvarint<B: ByteBuf>(buf: &mut B) -> Result<u32> {
     let Some(value) = crate::get_varint(buf) else {
-        bail!("a varint is cut off, or has more than five bytes")
+        bail!("a varint is truncated, or has more than five bytes")
     };
     Ok(value)
 }
@@ -116,7 +116,7 @@ fn array<B: ByteBuf, T>(
     ensure!(count <= remaining, "an array claims {count} elements, but only {remaining} bytes remain");
     ensure!(
         count <= Limits::KAFKA.max_array_elements as usize,
-        "an array claims {count} elements, which are too many"
+        "an array claims {count} elements, which exceeds the limit"
     );
     let mut items = Vec::with_capacity(count.min(INITIAL_CAPACITY));
     for _ in 0..count {
@@ -150,7 +150,8 @@ pub(crate) fn get_presence<B: ByteBuf>(buf: &mut B, allowed: bool) -> Result<boo
     Ok(present)
 }
 
-/// Reads the presence of a nullable structure in a tagged field. There it is a varint, and 0 is null.
+/// Reads the presence flag of a nullable structure in a tagged field, which is a varint in which 0 means
+/// null.
 pub(crate) fn get_tagged_presence<B: ByteBuf>(buf: &mut B) -> Result<bool> {
     Ok(get_uvarint(buf)? != 0)
 }
@@ -158,7 +159,7 @@ pub(crate) fn get_tagged_presence<B: ByteBuf>(buf: &mut B) -> Result<bool> {
 /// Reads the number of tags in a section.
 pub(crate) fn get_tag_count<B: ByteBuf>(buf: &mut B) -> Result<u32> {
     let count = get_uvarint(buf)?;
-    ensure!(count <= Limits::KAFKA.max_tags, "{count} tags");
+    ensure!(count <= Limits::KAFKA.max_tags, "too many tagged fields: {count}");
     Ok(count)
 }
 

@@ -1,8 +1,9 @@
 //! Functions and traits that the generated types use to read and write themselves.
 //!
 //! kafka-protocol does not export its encoders, so these are our own. Unlike kafka-protocol's decoders, these
-//! functions trust no length. A vector starts with room for at most a thousand elements and grows with the
-//! elements that it reads. These types are therefore safe to decode without the [guard](crate::guard).
+//! functions never trust a length: a vector starts with a capacity of at most a thousand elements, and grows
+//! only as elements are read. The generated types are therefore safe to decode without the
+//! [guard](crate::guard).
 
 mod get;
 mod put;

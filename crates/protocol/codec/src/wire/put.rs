@@ -164,7 +164,8 @@ pub(crate) fn put_presence<S: Sink>(out: &mut S, present: bool, nullable: bool) 
     Ok(())
 }
 
-/// Writes the presence of a nullable structure in a tagged field. There it is a varint, and 0 is null.
+/// Writes the presence flag of a nullable structure in a tagged field, which is a varint in which 0 means
+/// null.
 pub(crate) fn put_tagged_presence<S: Sink>(out: &mut S, present: bool) {
     out.uvarint(u32::from(present));
 }

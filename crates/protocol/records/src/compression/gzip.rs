@@ -31,8 +31,8 @@ pub(super) struct Decoder<'a> {
 enum State {
     FirstHeader,
     Member,
-    /// All bytes of the member are decompressed. The next call checks the trailer. So errors in the records
-    /// are reported before a wrong checksum, as in Kafka.
+    /// All bytes of the member are decompressed. The trailer is not checked until the next call, so that
+    /// errors in the records are reported before a wrong checksum, as in Kafka.
     Trailer,
     Finished,
 }

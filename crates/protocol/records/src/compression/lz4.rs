@@ -167,7 +167,7 @@ impl Encoder {
             None => lz4_flex::block::compress_into(block, room).ok(),
             mode => lz4::block::compress_to_buffer(block, mode, false, room).ok(),
         };
-        // After a failure, the block is stored as it is.
+        // If compression fails, the block is stored uncompressed.
         let size = size.unwrap_or(block.len());
         let word = if size < block.len() {
             size as u32

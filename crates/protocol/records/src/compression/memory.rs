@@ -1,12 +1,12 @@
-//! Limits the buffers and contexts that all threads keep for their next batch. A node can have thousands of
-//! threads while its disk is slow.
+//! Limits the total memory of the buffers and codec contexts that threads cache for their next batch. The
+//! limit is process-wide, because a node can have thousands of threads while its disk is slow.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
 static KEPT: AtomicUsize = AtomicUsize::new(0);
 
-/// Sets the memory of this process for decompression, in bytes. There is no limit before.
+/// Sets the size in bytes of this process's memory pool for decompression. Until then, there is no limit.
 pub fn set_memory_limit(bytes: usize) {
     LIMIT.store(bytes, Ordering::Relaxed);
 }
@@ -16,18 +16,18 @@ pub fn memory_limit() -> usize {
     LIMIT.load(Ordering::Relaxed)
 }
 
-/// Returns the bytes that all threads keep between two batches.
+/// Returns the total bytes that all threads currently have cached.
 pub fn kept_bytes() -> usize {
     KEPT.load(Ordering::Relaxed)
 }
 
-/// Capacity in bytes with which a buffer goes back to the kernel when it is freed.
+/// A buffer capacity in bytes that makes the allocator return the buffer to the kernel when it is freed.
 ///
-/// glibc keeps freed buffers of up to 32 MiB in the arena of each thread, and unmaps larger ones. So a rare,
-/// large buffer asks for more than that. Its untouched pages take no memory.
+/// glibc keeps freed buffers of up to 32 MiB in each thread's arena, and unmaps only larger ones. Large
+/// buffers that are rarely needed therefore reserve more than that. Their untouched pages take no memory.
 pub const MAPPED_CAPACITY: usize = 33 << 20;
 
-/// A value that a thread keeps, with its share of the limit.
+/// A cached value, which counts against the limit until it is taken or dropped.
 pub(super) struct Kept<T> {
     value: T,
     _share: Share,
@@ -36,7 +36,8 @@ pub(super) struct Kept<T> {
 struct Share(usize);
 
 impl<T> Kept<T> {
-    /// Keeps a value of `bytes` bytes. Frees it if the limit is reached.
+    /// Counts a value of `bytes` bytes against the limit. Drops it and returns `None` if it would exceed the
+    /// limit.
     pub(super) fn new(value: T, bytes: usize) -> Option<Self> {
         let before = KEPT.fetch_add(bytes, Ordering::Relaxed);
         let kept = Self { value, _share: Share(bytes) };

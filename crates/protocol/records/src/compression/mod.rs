@@ -94,8 +94,8 @@ impl<'a> Decoder<'a> {
         Self::with_limit(codec, input, usize::MAX)
     }
 
-    /// Begins to decompress `input`. Refuses single blocks or frames that need more than `limit` bytes,
-    /// before they get the memory. The caller must still limit the sum of the chunks.
+    /// Begins to decompress `input`. A single block or frame that needs more than `limit` bytes is refused
+    /// before that memory is allocated. The caller must still limit the total size of the chunks.
     pub(crate) fn with_limit(codec: Codec, input: &'a [u8], limit: usize) -> Self {
         Self(match codec {
             Codec::None => CodecReader::None(input),
@@ -121,7 +121,8 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Returns the bytes that a [`Decoder`] of `input` takes whatever its limit is, apart from small buffers.
+/// Returns the memory in bytes that a [`Decoder`] of `input` needs regardless of its limit, not counting
+/// small buffers.
 pub(crate) fn window_bytes(codec: Codec, input: &[u8]) -> usize {
     match codec {
         Codec::None | Codec::Gzip | Codec::Snappy => 0,

@@ -1,4 +1,4 @@
-//! Buffers that each thread keeps for its next batch.
+//! Buffers that each thread caches for its next batch.
 
 use std::cell::RefCell;
 
@@ -7,18 +7,19 @@ use super::memory::{Kept, MAPPED_CAPACITY};
 /// Minimum space in bytes for the next output of a codec. Producers write LZ4 blocks of this size. A zstd
 /// block has twice the size.
 pub(crate) const CHUNK: usize = 64 << 10;
-/// Maximum size of a kept buffer in bytes. Larger buffers are freed.
+/// Maximum size of a cached buffer in bytes. Larger buffers are freed.
 const KEEP: usize = 1 << 20;
-/// Maximum size in bytes of a buffer for the blocks of usual producers. A larger one gets its own mapping.
+/// Buffer size in bytes that suffices for the blocks of typical producers. A larger buffer gets its own
+/// memory mapping.
 const USUAL_MAX: usize = 6 << 20;
-/// Maximum number of kept buffers per thread: one to read, one to write, and one spare. Others are freed.
+/// Maximum number of cached buffers per thread: one to read, one to write, and one spare. Others are freed.
 const KEPT: usize = 3;
 
 thread_local! {
     static BUFFERS: RefCell<Vec<Kept<Vec<u8>>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A window over a stream. It has the bytes that were produced and not yet consumed.
+/// A sliding window over a stream, holding the bytes that were produced and not yet consumed.
 ///
 /// The whole vector is initialized, so decoders can write into slices of it.
 #[derive(Debug)]
@@ -29,14 +30,15 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Returns an empty buffer. Reuses a kept one, if there is any.
+    /// Returns an empty buffer, reusing a cached one if possible.
     pub(crate) fn take() -> Self {
         let kept = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten();
         let bytes = kept.map(Kept::into_value).unwrap_or_default();
         Self { bytes, start: 0, end: 0 }
     }
 
-    /// Returns an empty buffer that neither its thread nor the allocator will keep.
+    /// Returns an empty buffer that is returned to the kernel when it is dropped, instead of being cached by
+    /// its thread or by the allocator.
     pub(crate) fn mapped() -> Self {
         Self { bytes: Vec::with_capacity(MAPPED_CAPACITY), start: 0, end: 0 }
     }
@@ -117,7 +119,7 @@ impl Drop for Buffer {
         if bytes.is_empty() || bytes.len() > KEEP || bytes.capacity() >= MAPPED_CAPACITY {
             return;
         }
-        // A thread that ends has no pool any more. Then the buffer is freed.
+        // If the thread is exiting, its pool is already gone, and the buffer is freed.
         let _ = BUFFERS.try_with(|pool| {
             let mut pool = pool.borrow_mut();
             if pool.len() < KEPT {

@@ -11,13 +11,13 @@ use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuf
 
 use super::{Buffer, DecompressError, memory::Kept, pool::CHUNK};
 
-/// Maximum size in bytes of a context that a thread keeps. Larger contexts are shared or freed.
+/// Maximum size in bytes of a context that a thread caches. Larger contexts are shared or freed.
 const KEEP: usize = 4 << 20;
 /// Maximum window of a frame that is streamed, in bytes and as a power of two. Others are decompressed in one
 /// piece.
 const WINDOW_MAX: u64 = 1 << WINDOW_LOG_MAX;
 const WINDOW_LOG_MAX: u32 = 23;
-/// Highest level that needs no larger window.
+/// Highest compression level whose window fits into `WINDOW_MAX`.
 const SMALL_WINDOW_LEVEL: i32 = 19;
 /// Maximum decompressed size of a frame with a larger window, in bytes. Larger frames are refused.
 const PIECE_MAX: usize = 48 << 20;
@@ -27,10 +27,11 @@ const OUTPUT_TOO_SMALL: usize = 70usize.wrapping_neg();
 
 const CORRUPT: DecompressError = DecompressError::Corrupt("the zstd bytes are malformed");
 
-/// Number of larger decoders that all threads share. Further ones are freed.
+/// Maximum number of contexts in `LARGE_DECODERS`. Further ones are freed.
 const SHARED_MAX: usize = 2;
 
-/// glibc would keep a freed window in the arena of each thread that ever had one.
+/// Decoder contexts with large windows. All threads share them, because glibc would keep a freed window in
+/// the arena of every thread that ever allocated one.
 static LARGE_DECODERS: Mutex<Vec<Kept<DCtx<'static>>>> = Mutex::new(Vec::new());
 
 thread_local! {

@@ -1,7 +1,7 @@
 //! Validates a client's batch as Kafka does, and prepares it for the log.
 //!
-//! The first failed check decides the error code, so the checks have Kafka's order. Kafka 4.4.0 answers with
-//! this code if a check fails:
+//! The first failed check determines the error code, so the checks run in the same order as in Kafka. Kafka
+//! 4.4.0 responds with these codes:
 //!
 //! | check | code |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | it is of format 2 | 87 |
 //! | zstd only from Produce 7 on | 76 |
 //! | the codec exists (before Produce 7; for later versions, see below) | -1 |
-//! | no second batch follows (an incomplete one is cut off) | 87 |
+//! | no second batch follows (an incomplete one is dropped) | 87 |
 //! | base offset 0 | 87 |
 //! | size within `max.message.bytes` | 10 |
 //! | at least the size of a header, and a right checksum | 2 |
@@ -27,8 +27,8 @@
 //! | size after recompression | 10 |
 //! | final size within `segment.bytes` | 18 |
 //!
-//! Kafka answers -1 when it fails with an unexpected exception. Ottla keeps the code, and its message names
-//! the problem.
+//! Kafka returns -1 when it fails with an unexpected exception. Ottla returns the same code, with a message
+//! that names the problem.
 //!
 //! Ottla is stricter than Kafka in two cases, because no consumer could read such batches:
 //! * A record's length must match its fields in compressed batches, too.
@@ -187,10 +187,11 @@ pub fn check_produce(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Valida
     check_inspected(records, rules, None)
 }
 
-/// Same as [`check_produce`], and shows each record to an inspector whose pass has begun.
+/// Same as [`check_produce`], but also passes each record to an inspector. The caller must have called
+/// `begin` on it.
 ///
 /// # Errors
-/// Also the inspector's refusal, if the batch has no other fault.
+/// As `check_produce`, plus the inspector's refusal if the batch passes all other checks.
 pub fn check_inspected(
     records: &Bytes,
     rules: &ProduceRules<'_>,

@@ -127,7 +127,7 @@ pub(super) fn check(
             inspector.record(record);
         }),
     });
-    // As in Kafka, a large record hides faults behind it.
+    // As in Kafka, a record that is too large takes precedence over errors in later records.
     let walked = if largest > limit { Err(BatchError::RecordTooLarge { limit }) } else { walked };
     walked.map_err(|error| Refusal::of_batch(&error))?;
     if largest > held {
@@ -140,7 +140,8 @@ pub(super) fn check(
     }
 }
 
-/// Returns its argument. A closure can have an attribute only as an argument.
+/// Returns its argument. It exists because Rust allows an attribute on a closure only if the closure is a
+/// function argument.
 fn inlined<F: FnMut(i32, Entry)>(closure: F) -> F {
     closure
 }

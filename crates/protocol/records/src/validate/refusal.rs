@@ -25,7 +25,7 @@ pub enum Defect {
     Checksum,
     /// The header has an impossible count, last offset or sequence number, or the control bit.
     OffsetOrSequence,
-    /// This number of records for a compacted topic have no key.
+    /// The topic is compacted, and this many records have no key.
     MissingKeys(usize),
 }
 
@@ -88,7 +88,8 @@ pub(crate) struct RecordErrors {
 
 /// Minimum size of a record in bytes.
 const SMALLEST_RECORD: usize = 7;
-/// Number of invalid records that are listed if the batch has two bytes for each. The rest is only counted.
+/// Number of invalid records that may be listed in addition to those that an uncompressed batch of the same
+/// size could contain. At most one is listed per two bytes of the batch, and the rest are only counted.
 const USUALLY_LISTED: usize = 1000;
 /// Number of invalid records whose messages are repeated in the message of the partition.
 const IN_MESSAGE: usize = 3;
@@ -97,7 +98,8 @@ impl RecordErrors {
     pub(crate) fn new(batch_size: usize) -> Self {
         Self {
             errors: Vec::new(),
-            // A request can have a thousand tiny batches, which each decompress to a thousand records.
+            // The cap is needed because a request can have a thousand tiny batches, each of which
+            // decompresses to a thousand records.
             max_listed: (USUALLY_LISTED + batch_size / SMALLEST_RECORD).min(batch_size / 2),
             total: 0,
             missing_keys: 0,

@@ -1,4 +1,4 @@
-//! Compresses a batch again with the topic's codec, if `compression.type` is not `producer`.
+//! Recompresses a batch with the topic's codec, if `compression.type` is not `producer`.
 //!
 //! As in Kafka, this writes new records: offset deltas are 0, 1, 2, ..., and the base timestamp is that of
 //! the first record. Unused attribute bits are cleared. Producer fields and the transactional bit stay.
@@ -48,8 +48,8 @@ pub(super) fn rewrite(
     Ok(validated(batch, checker.latest, rules, true))
 }
 
-/// Checks every record and writes it again, behind space for a header. Returns the base timestamp and the
-/// bytes.
+/// Checks every record and re-encodes it, leaving space for a header at the front. Returns the base timestamp
+/// and the bytes.
 ///
 /// Returns no bytes if they exceed `max.message.bytes` or a record is invalid. The other records are still
 /// checked, because their errors may change the code.

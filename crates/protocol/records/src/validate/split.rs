@@ -59,11 +59,11 @@ pub fn check_format(records: &[u8], version: i16) -> Result<usize, Refusal> {
         Peek::BadSize(size) => return Err(bad_size(size)),
         Peek::BadMagic(magic) => return Err(bad_magic(magic)),
         Peek::Partial => {
-            return Err(Refusal::invalid(format!("Produce version {version} needs a whole record batch")));
+            return Err(Refusal::invalid(format!("Produce version {version} needs a complete record batch")));
         }
         Peek::Whole { magic, .. } if magic != crate::MAGIC => {
             return Err(Refusal::invalid(format!(
-                "Produce version {version} takes record batches of magic 2, not {magic}"
+                "Produce version {version} accepts only record batches of magic 2, not {magic}"
             )));
         }
         Peek::Whole { codec, .. } if codec == Codec::Zstd.code() && version < ZSTD_FROM => {
@@ -99,7 +99,7 @@ fn check_rest(rest: &[u8], version: i16) -> Result<(), Refusal> {
         Peek::BadSize(size) => Err(bad_size(size)),
         Peek::BadMagic(magic) => Err(bad_magic(magic)),
         Peek::Whole { .. } => {
-            Err(Refusal::invalid(format!("Produce version {version} takes one record batch per partition")))
+            Err(Refusal::invalid(format!("Produce version {version} allows one record batch per partition")))
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Compares the validation with the answers of Kafka 4.4.0 to the same batches in raw Produce requests.
-//! Comments name the differences.
+//! Compares the validation with Kafka 4.4.0's responses to the same batches in raw Produce requests. Comments
+//! point out the differences.
 
 mod accepted;
 mod refused;

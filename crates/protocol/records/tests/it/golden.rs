@@ -1,5 +1,6 @@
-//! Reads segment files of a Kafka 4.4 broker, with batches from librdkafka 1.8 (kcat) and the Java producer.
-//! Then writes the same bytes again.
+//! Golden tests on segment files from a Kafka 4.4 broker, with batches from librdkafka 1.8 (kcat) and the
+//! Java producer. The tests parse the batches and check that the builder reproduces the uncompressed ones
+//! byte for byte.
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, Codec, Header, Producer, RecordView, TimestampType, batches};
@@ -47,7 +48,7 @@ fn check(hex: &str, codec: Codec) -> Batch {
     batch
 }
 
-/// Builds the batch again.
+/// Rebuilds the batch from its records, with the given codec.
 fn rebuilt(batch: &Batch, codec: Codec) -> Bytes {
     let h = batch.header;
     let mut builder = BatchBuilder::new(0)

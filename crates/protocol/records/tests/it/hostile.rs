@@ -1,4 +1,5 @@
-//! Changes every byte of a batch. This crate must never panic, and must notice every change of the payload.
+//! Corrupts each byte of a batch in turn. This crate must never panic, and must detect every change to the
+//! payload.
 
 use bytes::Bytes;
 use ottla_records::{
@@ -38,8 +39,8 @@ fn exercise(bytes: &Bytes, partition: &TopicPartition) {
     });
 }
 
-/// Returns the other values to try for a byte: all of them, or those that differ in one bit and some special
-/// ones.
+/// Returns the replacement values to try for a byte: all other values if `all` is set, otherwise the
+/// single-bit flips and some boundary values.
 fn changes(byte: u8, all: bool) -> Vec<u8> {
     let mut values: Vec<u8> = if all {
         (0..=255).collect()
@@ -51,7 +52,7 @@ fn changes(byte: u8, all: bool) -> Vec<u8> {
     values
 }
 
-/// Corrects the checksum, so that the later checks are reached.
+/// Recomputes the checksum, so that validation gets past the CRC check.
 fn resealed(mut bytes: Vec<u8>) -> Bytes {
     if bytes.len() >= BatchHeader::LEN {
         let crc = crc32c::crc32c(&bytes[BatchHeader::CRC_FROM..]);

@@ -1,7 +1,9 @@
-//! Finds the partitions with a backlog, and shares the bytes of a response among them (docs/adr/0055).
+//! Detects the partitions with a backlog, and divides the bytes of a response among them, so that they catch
+//! up faster (docs/adr/0055).
 //!
-//! A response does not tell the leader's log end, and the high watermark waits for this follower. So only the
-//! size of a partition's records shows that the leader may have more.
+//! A Fetch response does not contain the leader's log end, and the high watermark is no substitute, because
+//! it may be waiting for this very follower. The only sign that the leader has more data is that it has
+//! returned many bytes for the partition.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +20,7 @@ pub struct Limits {
     pub response_bytes: usize,
     /// Memory for all responses that the fetcher holds or has requested.
     pub memory_bytes: usize,
-    /// Number of tasks that may append side by side.
+    /// Number of tasks that may append in parallel.
     pub appenders: usize,
 }
 
@@ -43,23 +45,23 @@ impl Limits {
     }
 }
 
-/// Time in ms within which a raised response should arrive. Producers wait for it, because it also has the
-/// records of the partitions that are in sync.
+/// Time in ms within which a response with raised limits should arrive. It must not take long, because it
+/// also carries the records of in-sync partitions, for which producers are waiting.
 const TRANSFER_MS: usize = 1_000;
 
-/// The partitions whose latest records were so many that the leader may have more.
+/// The partitions for which the leader last returned so many bytes that it may have more.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     lagging: BTreeSet<TopicPartitionId>,
-    /// Number of those that the latest response had no room for.
+    /// Number of lagging partitions that did not fit into the latest response.
     waiting: usize,
     /// Bytes that arrive in [`TRANSFER_MS`], at the rate of the latest response.
     affordable: usize,
 }
 
 impl Backlog {
-    /// Notes the bytes of each partition with records in a response, which took `took_ms` to arrive. A
-    /// throttled partition never counts.
+    /// Records how many bytes a response had for each partition with records. The response took `took_ms` to
+    /// arrive. A throttled partition never counts as lagging.
     pub(super) fn note(
         &mut self,
         limits: &Limits,
@@ -70,12 +72,12 @@ impl Backlog {
         let bytes: usize = sizes.iter().map(|(_, bytes)| bytes).sum();
         self.affordable = bytes.saturating_mul(TRANSFER_MS) / usize::try_from(took_ms).unwrap_or(0).max(1);
         if bytes + limits.partition() <= limits.response() {
-            // The response had room left, so the partitions without records have caught up.
+            // The response was not full, so the partitions without records have caught up.
             self.lagging.clear();
         }
         let mut served = 0;
         for (key, bytes) in sizes {
-            // Leaders end a read at a whole batch, so a full read may be well below its limit.
+            // Leaders end a read at a batch boundary, so even a full read may be well below its limit.
             if *bytes > limits.partition() / 2 && !is_throttled(key) {
                 self.lagging.insert(*key);
                 served += 1;
@@ -94,8 +96,8 @@ impl Backlog {
         self.lagging.contains(key)
     }
 
-    /// Returns the limit of a partition in the next request. Lagging partitions share the response, except
-    /// for the room of one partition. That room is for new records, which producers wait for.
+    /// Returns the byte limit of a partition in the next request. The lagging partitions share the response,
+    /// except that one partition's limit is reserved for new records, because producers wait for those.
     pub(super) fn max_bytes(&self, limits: &Limits, key: &TopicPartitionId) -> usize {
         if !limits.may_raise || !self.contains(key) {
             return limits.partition_bytes;
@@ -104,8 +106,9 @@ impl Backlog {
         limits.partition_bytes.max(shared / self.lagging.len())
     }
 
-    /// True if the partitions that had no room in the latest response can fill the next one, and both
-    /// responses fit into memory. A request for fewer would take a round trip from the others.
+    /// True if the partitions that did not fit into the latest response can fill the next one, and both
+    /// responses fit into memory. With fewer partitions, fetching ahead would cost the other partitions a
+    /// round trip.
     pub(super) fn fills_another_response(&self, limits: &Limits) -> bool {
         self.waiting > 0
             && self.waiting.saturating_mul(limits.partition()) >= limits.response()

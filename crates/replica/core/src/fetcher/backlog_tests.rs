@@ -94,7 +94,8 @@ fn waits_for_all_appends_and_then_syncs_once() {
     assert_eq!(named(&fetch(&mut core, 0)), [(0, 11), (1, 11)]);
 }
 
-/// Returns a fetcher that has handed over the second of two full responses, with partitions 10 to 19.
+/// Returns a fetcher that has received two full responses, and has handed the second one, with partitions 10
+/// to 19, to other tasks.
 fn after_two_responses(mut core: Core) -> Core {
     receive(&mut core, 0..10, MIB);
     append(&mut core, 0..10, 11);

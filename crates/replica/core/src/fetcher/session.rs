@@ -1,4 +1,5 @@
-//! The follower's side of a fetch session (KIP-227): a record of what the leader remembers.
+//! The follower's side of a fetch session (KIP-227). It tracks what the leader has cached about each
+//! partition, so that an incremental request needs to contain only the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ pub struct PartitionFetch {
     pub log_start: Offset,
 }
 
-/// A request: all partitions, or only the changed ones.
+/// A full fetch request with all partitions, or an incremental one with only the changed ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionRequest {
     /// Id of the session; 0 if there is none yet.
@@ -32,8 +33,8 @@ pub struct SessionRequest {
     pub forgotten: Vec<TopicPartitionId>,
     /// Maximum bytes of records in the response.
     pub max_bytes: usize,
-    /// True if the request leaves out partitions that are being appended. The leader must then answer at
-    /// once.
+    /// True if the request fetches ahead, leaving out partitions that are still being appended. It must then
+    /// ask the leader to respond without waiting.
     pub is_ahead: bool,
 }
 
@@ -43,29 +44,31 @@ pub(super) struct Session {
     id: i32,
     /// Epoch of the next request. 0 makes it a full request.
     epoch: i32,
-    /// Partitions that the leader remembers, including the current request.
+    /// The partitions in the leader's session cache, assuming that it has received the current request.
     remembered: BTreeMap<TopicPartitionId, PartitionFetch>,
     /// Partitions that may differ from `remembered`.
     changed: BTreeSet<TopicPartitionId>,
-    /// Partitions whose offsets the leader has sent in vain, since the last request.
+    /// Partitions for which the leader has sent offsets since the last request, but the follower has not
+    /// applied them.
     unapplied: BTreeSet<TopicPartitionId>,
     /// True while a request of this session waits for its response.
     in_flight: bool,
 }
 
 impl Session {
-    /// Notes that a partition changed, or is no longer fetched.
+    /// Records that a partition has changed, or is no longer fetched.
     pub(super) fn touch(&mut self, key: TopicPartitionId) {
         self.changed.insert(key);
     }
 
-    /// Notes that a partition needs the leader's high watermark and log start again. A session repeats them
-    /// only after a change. So the next request is a full one, unless it leaves the partition out.
+    /// Records that a partition needs the leader's high watermark and log start again. Within a session, the
+    /// leader sends them only when they change, so the next request that includes the partition must be a
+    /// full one.
     pub(super) fn ask_again(&mut self, key: TopicPartitionId) {
         self.unapplied.insert(key);
     }
 
-    /// Returns what the leader remembers of a partition.
+    /// Returns the fetch parameters that the leader has cached for a partition.
     pub(super) fn remembered(&self, key: &TopicPartitionId) -> Option<&PartitionFetch> {
         self.remembered.get(key)
     }

@@ -98,8 +98,8 @@ fn doubles_the_pause_with_each_error() {
     assert_eq!(named(&fetch(&mut core, now + 10)), [(0, 11)], "the shortest pause again");
 }
 
-/// Lets a response for partition 0 fail to apply. Returns whether the partition interrupts the next poll
-/// after its pause.
+/// Simulates a response for partition 0 that cannot be applied. Returns whether the partition interrupts the
+/// next long poll after its pause.
 fn stuck(core: &mut Core, now: &mut i64, position: Position, pause: i64) -> bool {
     assert!(core.answered(Millis(*now), ErrorCode::NONE, 7));
     assert!(matches!(core.check(&key(0), ErrorCode::NONE, Millis(*now)), Verdict::Apply(..)));
@@ -164,7 +164,7 @@ fn locates_the_leaders_log_when_out_of_range() {
     assert_eq!(fetch(&mut core, 2).forgotten, [key(1)]);
 }
 
-/// A follower that skipped these records would hide them as a leader.
+/// If the follower simply skipped the remote records, they would be unreadable once it became the leader.
 #[test]
 fn locates_the_leaders_log_when_records_are_tiered() {
     let mut core = core(1);

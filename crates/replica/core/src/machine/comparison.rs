@@ -1,8 +1,9 @@
 //! Compares a follower's log with that of its leader (docs/adr/0024).
 //!
-//! The leader checks the epoch of the follower's last record. If the leader has deleted that offset, it
-//! accepts each older epoch. The follower may then have records of a replaced leader, with their producers
-//! and transactions.
+//! The leader detects divergence by checking the epoch of the follower's last record. If it has already
+//! deleted that offset, however, it accepts any older epoch, and the follower could keep records of a former
+//! leader, together with their producer and transaction state. A follower therefore tracks up to which offset
+//! its log is known to match, and discards the log if the leader could not compare the rest.
 
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Offset};
@@ -25,9 +26,11 @@ impl Partition {
         self.matched_end = if is_from_leader { Offset::MAX } else { self.high_watermark };
     }
 
-    /// Begins the refill of a broken log. Only now is it certain that a leader exists, because the metadata
-    /// can name a dead one. Also gives up records that the leader could not compare, because it has deleted
-    /// all their offsets.
+    /// Handles a response in which the leader has accepted this follower's position.
+    ///
+    /// An incomplete replica begins its resync only now, because the metadata can name a dead leader, and
+    /// only a response proves that the leader is alive. The log is also discarded if the leader could not
+    /// compare it, because the leader has deleted all of its offsets.
     pub(super) fn leader_answered(&mut self, leader_start: Offset, out: &mut Effects) {
         self.accept_start(leader_start, out);
         let Position { log_start, log_end, must_refill, .. } = self.position();
@@ -40,8 +43,8 @@ impl Partition {
         }
     }
 
-    /// True if a follower may have to refill, or has records only at offsets that this leader has deleted.
-    /// That follower must not be elected before it has applied a response.
+    /// True if a follower may have to resync, or has records only at offsets that this leader has deleted.
+    /// Such a follower must not become eligible for election before it has applied a response.
     pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
         fetch.log_start == START_BEFORE_REFILL
             || (fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start))
@@ -62,7 +65,8 @@ impl Partition {
         // Without a common record, the logs may also differ before the log start.
         let loses_all = agreed == log_start && (1..self.high_watermark).contains(&agreed);
         if agreed < log_start || loses_all {
-            // An unclean leader still has records that this replica has deleted. It must fetch them again.
+            // An uncleanly elected leader still has records that this replica has deleted, so the replica
+            // must fetch them again.
             out.start_over_at = Some(0);
         } else {
             self.cut_back(agreed.min(self.log_end), out);
@@ -87,8 +91,8 @@ impl Partition {
         }
     }
 
-    /// Removes records that the leader may lack. A cut below the high watermark shows an unclean election,
-    /// which may have replaced earlier records, too.
+    /// Removes records that the leader may lack. A truncation below the high watermark implies an unclean
+    /// election, which may have replaced earlier records too, so none of them count as matching any more.
     pub(super) fn cut_back(&mut self, end: Offset, out: &mut Effects) {
         let committed = if end < self.high_watermark { 0 } else { self.high_watermark };
         self.matched_end = self.matched_end.min(committed);

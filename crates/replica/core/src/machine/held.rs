@@ -1,7 +1,8 @@
-//! An elected replica that may be behind the bucket (docs/adr/0041).
+//! A pending leader: an elected replica whose log may be behind remote storage (docs/adr/0041).
 //!
-//! Such a replica is held: it follows itself, and serves nothing. A write would reuse the offsets of remote
-//! records, and a read would reset the position of its consumer.
+//! If such a replica served clients, a write would reuse the offsets of remote records, and a read would
+//! reset the position of its consumer. It therefore serves nothing until it has compared its log with remote
+//! storage. In the meantime, it is represented as a follower whose leader is its own broker.
 
 use ottla_storage_core::{LeaderEpochs, Lineage, ProducerTable, RemoteHead, recovery::Loss};
 use ottla_types::{LeaderEpoch, Offset};
@@ -9,25 +10,27 @@ use ottla_types::{LeaderEpoch, Offset};
 use super::{Effects, Partition, Role, State};
 use crate::LeaderTerm;
 
-/// Reason why an elected replica may lack records that the bucket has.
+/// Reason why an elected replica may lack records that are in remote storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The log was closed cleanly, or its partition was just added. Old disks or metadata look the same.
+    /// The log was closed cleanly, or its partition was just added. Nothing indicates a loss, but an outdated
+    /// disk or outdated metadata would look the same.
     Unchecked,
-    /// The log or the metadata shows signs of a loss. The replica waits until the store answers.
+    /// The log or the metadata shows signs of a loss, so the replica waits until remote storage responds.
     Loss,
 }
 
-/// The state of a held log.
+/// The state of a pending leader's log.
 #[derive(Clone, Debug)]
 pub struct HeldLog {
     /// Offsets and epochs.
     pub lineage: Lineage,
     /// See [`Partition::is_incomplete`].
     pub is_incomplete: bool,
-    /// True if the replica has followed the last leader, and was elected cleanly. It then lacks only markers.
+    /// True if the replica has followed the last leader and was elected cleanly. It can then lack only
+    /// transaction markers.
     pub is_current: bool,
-    /// The former local start, if the first local files are lost.
+    /// The former local log start, if the oldest local segments are lost.
     pub lost_start: Option<Offset>,
 }
 
@@ -44,12 +47,14 @@ impl HeldLog {
 }
 
 impl Partition {
-    /// Returns the reason why a replica is held before it leads in `term`. `None` if it leads at once.
+    /// Returns the reason why a replica must compare its log with remote storage before it leads in `term`.
+    /// `None` if it can lead at once.
     ///
-    /// `has_remote` is true if the bucket may have its records. `is_added` is true for a new partition of an
-    /// existing topic.
+    /// `has_remote` is true if remote storage may have records of the partition. `is_added` is true for a new
+    /// partition of an existing topic.
     pub fn hold_for(&self, term: &LeaderTerm, has_remote: bool, is_added: bool) -> Option<Doubt> {
-        // Old metadata may have lost an added partition, whose objects are still in the bucket.
+        // The partition may have existed before the metadata was rolled back, and its objects would then
+        // still be in remote storage.
         if has_remote { self.doubt(term).or(is_added.then_some(Doubt::Unchecked)) } else { None }
     }
 
@@ -70,7 +75,7 @@ impl Partition {
         (has_unknown_past || self.held_in().is_some()).then_some(Doubt::Unchecked)
     }
 
-    /// Returns the epoch in which this replica is elected, while it is held.
+    /// Returns the epoch in which this replica is elected, while it is a pending leader.
     pub fn held_in(&self) -> Option<LeaderEpoch> {
         match self.role() {
             Role::Follower { leader, leader_epoch } if leader == self.node => Some(leader_epoch),
@@ -78,26 +83,30 @@ impl Partition {
         }
     }
 
-    /// True if the log lacks records before its end, or has a transaction without a marker. The bucket
-    /// repairs both if it has all offsets of the log, because only records of ended transactions are copied.
+    /// True if the log lacks records before its end, or has a transaction without a marker. Remote storage
+    /// can repair both if it covers all offsets of the log, because only the records of completed
+    /// transactions are uploaded.
     pub fn is_incomplete(&self) -> bool {
         self.must_refill() || self.has_open_transactions()
     }
 
-    /// Returns the former local start if the first local files are lost. The bucket may have their records.
+    /// Returns the former local log start if the oldest local segments are lost. Remote storage may have
+    /// their records.
     pub fn lost_start(&self) -> Option<Offset> {
         self.loss()?.former_start().filter(|start| *start < self.local_start)
     }
 
-    /// Returns the loss that the log has once `head` is attached. Other replicas may have the records between
-    /// the two, so this log then counts as salvaged.
+    /// Returns the loss that the log has once the remote prefix `head` is attached. If a gap remains between
+    /// that prefix and the local log, other replicas may have the records in it, so this log then counts as
+    /// salvaged.
     pub fn loss_after(&self, head: &RemoteHead) -> Option<Loss> {
         let has_gap = head.local_start < self.local_start;
         if has_gap { Some(Loss::salvaged(self.loss(), None, head.local_start)) } else { self.loss() }
     }
 
-    /// Notes that this held replica has put the remote records of `head` before its local ones. The local log
-    /// now reaches back to the head, without records. `producers` are those of the whole log.
+    /// Records that this pending leader has attached the remote prefix `head` before its local records. The
+    /// local log now begins where the prefix ends, with no records in between. `producers` is the producer
+    /// state of the whole log.
     pub fn head_attached(&mut self, head: &RemoteHead, producers: ProducerTable, out: &mut Effects) {
         assert!(head.local_start <= self.local_start, "the head ends before the local records");
         self.loss = self.loss_after(head).map(Box::new);

@@ -5,7 +5,7 @@ use ottla_types::{ErrorCode, FinishedSwitch, LeaderEpoch, Millis, MirrorState, N
 
 use crate::{Brokers, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm};
 
-/// Settings of the rules. They can change at any time.
+/// The settings that affect a partition's state machine. They can change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// `min.insync.replicas`. Values above the number of replicas count as that number.
@@ -14,7 +14,7 @@ pub struct Rules {
     pub replica_lag_time_max_ms: i64,
     /// The state of a mirrored topic. [`MirrorState::is_copy`] changes only with the leader epoch.
     pub mirror: Option<MirrorState>,
-    /// The switch that has made this partition writable.
+    /// The mirror cutover that has made this partition writable.
     pub switch: Option<FinishedSwitch>,
 }
 
@@ -37,16 +37,18 @@ pub enum Event {
         /// Epoch of the leader. It increases with every election.
         leader_epoch: LeaderEpoch,
     },
-    /// This broker is elected, but has a [`Doubt`](crate::Doubt). It serves nothing until [`Event::Lead`].
+    /// This broker is elected, but must first compare its log with remote storage, for the reason in a
+    /// [`Doubt`](crate::Doubt). It serves nothing until [`Event::Lead`].
     Hold {
         /// Epoch in which it will lead.
         leader_epoch: LeaderEpoch,
         /// True if the election was unclean.
         recovering: bool,
     },
-    /// This held replica is behind the bucket. It gives up its local log, and continues after the head.
+    /// This pending leader is behind remote storage. It discards its local log, and continues after this
+    /// remote prefix.
     BehindRemote(Box<RemoteHead>),
-    /// This held replica has replaced its log by the committed records of a backup.
+    /// This pending leader has replaced its log by the committed records of a backup.
     Refilled {
         /// The log start, which may be within the first batch.
         log_start: Offset,
@@ -55,7 +57,8 @@ pub enum Event {
     RulesChanged(Rules),
     /// Brokers registered, were fenced or unfenced, or began to shut down.
     Brokers(Brokers),
-    /// The [awaited scrub](crate::Partition::awaited_scrub) has read the whole log, and no damage is left.
+    /// The [awaited scrub](crate::Partition::awaited_scrub) has read the whole log, and no corruption is
+    /// left.
     Scrubbed {
         /// Epoch in which the scrub began.
         leader_epoch: LeaderEpoch,
@@ -90,8 +93,8 @@ pub enum Event {
         /// Log end of the leader.
         leader_end: Offset,
     },
-    /// This follower sets its log aside, and fetches all records again. It must not be eligible to lead
-    /// meanwhile.
+    /// This follower must resync: it moves its segments to a stray directory and fetches all records again.
+    /// It must not be eligible to lead in the meantime.
     StartOver,
     /// The log was truncated.
     Truncated {
@@ -115,25 +118,27 @@ pub enum Event {
         /// The new local log start.
         to: Offset,
     },
-    /// This follower's next records are in remote storage. It may continue after them, at the head's local
-    /// start.
+    /// The records that this follower needs next are only in remote storage. It may skip them, and continue
+    /// at the end of this remote prefix.
     MovedToRemote(Box<RemoteHead>),
-    /// All local records were removed, and the log has this head now.
+    /// All local records were removed, and the log now continues after this remote prefix.
     StartedFrom(Box<RemoteHead>),
 }
 
-/// Tasks for the driver, in the order of the fields.
+/// Actions that the driver must perform, in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Set the segments aside before `start_over_at`, instead of deleting them.
+    /// Before `start_over_at` is performed, move the segments to a stray directory instead of deleting them.
     pub keeps_files: bool,
-    /// Give the batches from this offset on the epoch of this leader, whose log was salvaged.
+    /// Rewrite the leader epoch of all batches from this offset on to the epoch of this leader, whose log was
+    /// salvaged.
     pub restamp_from: Option<Offset>,
     /// Truncate the log to this end offset, then report [`Event::Truncated`].
     pub truncate_to: Option<Offset>,
     /// Remove all records and let the log start at this offset, then report [`Event::StartedOver`].
     pub start_over_at: Option<Offset>,
-    /// Remove all records and give the log this head, then report [`Event::StartedFrom`].
+    /// Remove all records and let the log continue after this remote prefix, then report
+    /// [`Event::StartedFrom`].
     pub start_from: Option<Box<RemoteHead>>,
     /// Write this epoch and its start offset to the log's checkpoint.
     pub assign_epoch: Option<(LeaderEpoch, Offset)>,
@@ -141,7 +146,7 @@ pub struct Effects {
     pub advance_log_start: Option<Offset>,
     /// Store the new value of [`Partition::loss`](crate::Partition::loss) with the log.
     pub store_loss: bool,
-    /// Propose this in-sync set to the controller.
+    /// Propose this ISR to the controller.
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.
     pub moved: bool,
@@ -195,10 +200,11 @@ pub enum AppendRefusal {
     /// A mirror copies the partition from another cluster.
     #[error("the partition is a read-only copy")]
     Mirrored,
-    /// The partition becomes a copy. The marker must be repeated until that has ended or is canceled.
+    /// The partition is being turned into a mirrored partition. The coordinator must retry the transaction
+    /// marker until that is complete or canceled.
     #[error("the mirror of the partition is starting")]
     MirrorStarting,
-    /// The partition's mirror stops. The same batch will soon be accepted.
+    /// The partition's mirror is stopping, so a retry of the same batch will soon be accepted.
     #[error("the mirror of the partition is stopping")]
     MirrorStopping,
     /// The request has acks=all, and fewer replicas are in sync than `min.insync.replicas`.

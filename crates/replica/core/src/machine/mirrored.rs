@@ -1,13 +1,14 @@
-//! The leader of a partition that a mirror copies from another cluster (docs/adr/0079).
+//! The leader of a partition that is mirrored from another cluster (docs/adr/0079).
 //!
-//! The batches keep the source's leader epochs. The leader's own epoch is higher, and is in no log.
+//! Mirrored batches keep the leader epochs of the source cluster. The local leader's own epoch is higher, and
+//! never appears in the log while the partition is mirrored.
 
 use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Origin, TransactionEnd, reset_limit};
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset};
 
 use super::{AppendRefusal, Effects, Partition, State};
 
-/// The log of a leader, for a comparison with the source's.
+/// The state of a leader's log, which the mirror compares with the source's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopiedLog {
     /// First offset.
@@ -37,14 +38,15 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.copies)
     }
 
-    /// True if this leader's records after a gap must go, so that its log is a prefix of the source's.
+    /// True if this leader must discard the records after a gap, so that its log is a prefix of the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
         self.leads_copy() || self.rules.mirror == Some(MirrorState::Stopping)
     }
 
-    /// True if the leader may have lost committed records and copied them again, with the same offsets and
-    /// epochs. A follower that still has them then truncates nothing, although other in-sync replicas may
-    /// lack them. So it must adopt a lower high watermark from its leader, as Kafka's followers always do.
+    /// True if the leader may have lost committed records and mirrored them again, with the same offsets and
+    /// epochs. A follower that still has them sees no divergence and truncates nothing, although other
+    /// in-sync replicas may lack them. It must therefore adopt a lower high watermark from its leader, as
+    /// Kafka's followers always do.
     pub(super) fn may_be_copied_again(&self) -> bool {
         self.rules.mirror.is_some_and(|state| state != MirrorState::Stopped)
     }
@@ -70,12 +72,14 @@ impl Partition {
         if !batch.control || self.rules.mirror != Some(MirrorState::Starting) {
             return self.check_writable();
         }
-        // A needless marker would be a record that the source lacks. But the coordinator must keep it,
-        // because the next leader may have an uncommitted batch of its transaction.
+        // Once no transaction is open here, a marker would only add a record that the source lacks, so it is
+        // refused. The error is retriable, because the next leader may have an uncommitted batch of the
+        // transaction, and the coordinator must then still deliver the marker.
         if self.awaits_markers() { Ok(()) } else { Err(AppendRefusal::MirrorStarting) }
     }
 
-    /// True if the partition becomes a copy, and still takes the markers of this cluster's transactions.
+    /// True if the partition is being turned into a mirrored partition, and still accepts the markers of this
+    /// cluster's transactions.
     fn awaits_markers(&self) -> bool {
         self.rules.mirror == Some(MirrorState::Starting) && self.producers().first_unstable().is_some()
     }
@@ -92,10 +96,11 @@ impl Partition {
         }
     }
 
-    /// True if a mirror may change the log that it has seen in `epoch`, with this `end`.
+    /// True if a mirror may change the log, which had the log end `end` when the mirror read its state in
+    /// `epoch`.
     ///
-    /// Followers and readers rely on one offset having one batch within an epoch. So a truncation is the
-    /// last change of its epoch.
+    /// Followers and readers assume that the batch at an offset does not change within a leader epoch, so
+    /// nothing may be appended after a truncation until the next epoch.
     pub fn accepts_copy(&self, epoch: LeaderEpoch, end: Offset) -> bool {
         let is_open = self.leader().is_some_and(|leader| leader.copies && !leader.has_truncated);
         let is_wanted = self.rules.mirror == Some(MirrorState::Mirroring);
@@ -140,12 +145,13 @@ impl Partition {
         self.epochs.end_of(epoch, self.log_end)
     }
 
-    /// Removes the last epoch of a copy if it has no batch. It would hide lower epochs of the source.
+    /// Removes the last epoch of a mirrored partition if that epoch has no batch, because it would hide the
+    /// lower epochs of batches that come from the source.
     pub(super) fn drop_unused_epoch(&self, out: &mut Effects) {
         if !self.rules.mirror.is_some_and(MirrorState::is_copy) || self.must_refill() {
             return;
         }
-        // After retention has deleted all records, their last epoch looks the same.
+        // The last epoch also has no batch after retention has deleted all records, but then it must stay.
         let is_emptied = self.log_end > 0 && self.log_start == self.log_end;
         if !is_emptied && self.epochs.latest().is_some_and(|(_, start)| start >= self.log_end) {
             out.truncate_to = Some(self.log_end);

@@ -84,7 +84,7 @@ impl Partition {
         self.leader().map(|leader| leader.leader_epoch)
     }
 
-    /// Returns the leader to fetch from, with its epoch. A held replica has none.
+    /// Returns the leader to fetch from, with its epoch. A pending leader has none.
     pub fn follows(&self) -> Option<(NodeId, LeaderEpoch)> {
         let State::Follower { leader, leader_epoch } = self.state else { return None };
         (leader != NO_LEADER && leader != self.node).then_some((leader, leader_epoch))
@@ -112,7 +112,7 @@ impl Partition {
         self.producers.get()
     }
 
-    /// Returns the idempotent producers for changes. `None` if there are none.
+    /// Returns mutable access to the idempotent producers. `None` if there are none.
     pub fn producers_mut(&mut self) -> Option<&mut ProducerTable> {
         self.producers.get_mut()
     }
@@ -123,10 +123,12 @@ impl Partition {
         self.producers.expire(now, expiration_ms);
     }
 
-    /// Returns the result of a verification from the coordinator's answer. `NONE` permits the batch.
+    /// Returns the result of a transaction verification, given the coordinator's response. `NONE` permits the
+    /// batch.
     ///
-    /// If a marker with a newer epoch has overtaken it, as after a timeout, the producer gets
-    /// `INVALID_PRODUCER_EPOCH`. Unlike `INVALID_TXN_STATE`, that is not fatal for Java (KAFKA-19690).
+    /// If a marker with a newer producer epoch was appended in the meantime, as after a transaction timeout,
+    /// the producer gets `INVALID_PRODUCER_EPOCH`. Unlike `INVALID_TXN_STATE`, that error is not fatal for
+    /// the Java client (KAFKA-19690).
     pub fn verified(
         &self,
         producer: ProducerId,
@@ -141,12 +143,12 @@ impl Partition {
         }
     }
 
-    /// Returns the running verifications of transactions for changes. `None` if there was none yet.
+    /// Returns mutable access to the running transaction verifications. `None` if there has never been one.
     pub fn verifications_mut(&mut self) -> Option<&mut Verifications> {
         self.verifications.get_mut()
     }
 
-    /// Returns the in-sync set as the leader knows it. It is empty on followers.
+    /// Returns the ISR as the leader knows it. It is empty on followers.
     pub fn isr(&self) -> &[NodeId] {
         self.leader().map_or(&[], |leader| &leader.isr)
     }
@@ -156,24 +158,27 @@ impl Partition {
         self.leader().map_or(&[], |leader| &leader.remotes)
     }
 
-    /// True if the controller may know this leader as the only in-sync replica. While a proposal is pending,
-    /// either set may be the valid one. No other replica is then bound to keep the records, so they need a
-    /// sync. Also true while a reassignment is about to remove replicas.
+    /// True if no other replica is guaranteed to keep new records, so that they must be synced to disk.
+    ///
+    /// This is the case if the controller may consider this leader the only in-sync replica (while a proposal
+    /// is pending, either the old or the new ISR may be in effect), or if a reassignment is about to remove
+    /// replicas.
     pub fn is_alone(&self) -> bool {
         self.leader().is_some_and(Leader::is_alone)
     }
 
-    /// True if this broker leads in `epoch`, and commits records without any other replica. Only an unclean
-    /// election can then choose another leader.
+    /// True if this broker leads in `epoch` and commits records without any other replica, so that only an
+    /// unclean election can choose another leader.
     ///
-    /// False below `min.insync.replicas`, because replicas outside of the in-sync set are eligible (KIP-966).
+    /// False if the ISR is smaller than `min.insync.replicas`, because replicas outside of the ISR are then
+    /// eligible for election (KIP-966).
     pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
         let is_only = self.isr() == [self.node] && self.pending_isr().is_none();
         self.role() == Role::Leader(epoch) && is_only && self.has_min_isr()
     }
 
-    /// Returns the offset up to which the log must be synced before a proposal is sent. The proposal may make
-    /// other brokers delete their copies.
+    /// Returns the offset up to which the log must be synced before an ISR proposal is sent, because the
+    /// proposal may complete a reassignment and make other brokers delete their replicas.
     pub fn awaited_sync(&self) -> Option<Offset> {
         self.leader()?.awaited_sync
     }
@@ -193,7 +198,7 @@ impl Partition {
         self.leader().filter(|leader| leader.scrub == Scrub::Awaited).map(|leader| leader.leader_epoch)
     }
 
-    /// Returns the proposed in-sync set that waits for the controller's answer.
+    /// Returns the proposed ISR that the controller has not responded to yet.
     pub fn pending_isr(&self) -> Option<&IsrProposal> {
         self.leader()?.pending()
     }
@@ -218,14 +223,15 @@ impl Partition {
         }
     }
 
-    /// True if this leader has nothing new for the follower until the next append. The follower is then in
-    /// sync and has all records, and no change of the in-sync set is pending. Always false on followers.
+    /// True if this leader has nothing new for the follower until the next append: the follower is in sync
+    /// and has all records, and no ISR change is pending. Always false on followers.
     pub fn has_no_news(&self, broker: NodeId) -> bool {
         self.leader().is_some_and(|leader| leader.has_no_news(broker, self.log_end))
     }
 
-    /// True if the high watermark has reached `end`, but an in-sync follower has not confirmed that to this
-    /// leader. That follower may be the previous leader, whose own sync the high watermark did not wait for.
+    /// True if the high watermark has reached `end`, but an in-sync follower has not confirmed that offset to
+    /// this leader with a fetch. That follower may be the previous leader, which may not have synced these
+    /// records, because the high watermark did not wait for the leader's own sync.
     pub fn is_unconfirmed(&self, end: Offset) -> bool {
         let lacks_fetch = |leader: &Leader| {
             leader.remotes.iter().any(|remote| remote.log_end < end && leader.isr.contains(&remote.broker))
@@ -242,7 +248,8 @@ impl Partition {
         last_offset >= self.log_end && self.log_start.max(leader_start) >= self.log_end
     }
 
-    /// True if enough replicas are in sync for acks=all. Only then the high watermark moves (KIP-966).
+    /// True if enough replicas are in sync for acks=all. The high watermark advances only while this holds
+    /// (KIP-966).
     pub fn has_min_isr(&self) -> bool {
         self.leader().is_some_and(|leader| leader.isr.len() >= self.required(leader))
     }

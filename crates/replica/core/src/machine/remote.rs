@@ -1,7 +1,7 @@
 //! A replica whose older records are in remote storage (KIP-405, docs/adr/0032).
 //!
-//! A follower only gets a log start that a leader has had. Once elected, it would delete the remote records
-//! before its log start.
+//! A follower must only adopt a log start that a leader has had, because once it is elected, it deletes the
+//! remote records before its log start.
 
 use ottla_storage_core::{Lineage, RemoteHead};
 use ottla_types::Offset;
@@ -9,7 +9,7 @@ use ottla_types::Offset;
 use super::{Effects, Partition};
 
 impl Partition {
-    /// Notes that the log has remote records from `start` on, before its local ones.
+    /// Records that the offsets from `start` up to the local log are in remote storage.
     #[must_use]
     pub fn with_remote_start(mut self, start: Option<Offset>) -> Self {
         self.log_start = start.map_or(self.log_start, |start| start.min(self.local_start));
@@ -24,13 +24,14 @@ impl Partition {
     /// Returns the offsets and epochs of the log.
     pub fn lineage(&self) -> Lineage {
         let Self { log_start, local_start, log_end, .. } = *self;
-        // The loss of the first files has moved the log start. The bucket may still have their records.
+        // Losing the oldest segments has advanced the log start, but remote storage may still have their
+        // records.
         let log_start = self.held_in().and(self.lost_start()).map_or(log_start, |lost| lost.min(log_start));
         Lineage { epochs: self.epochs.clone(), log_start, local_start, log_end }
     }
 
-    /// Removes the records from `end` on. The producers at a remote offset are unknown. So the replica then
-    /// starts over at its log start, and gets a new head from remote storage.
+    /// Removes the records from `end` on. If `end` is only in remote storage, the producer state at that
+    /// offset is unknown, so the replica instead resyncs from its log start and gets a new remote prefix.
     pub(super) fn truncate(&self, end: Offset, out: &mut Effects) {
         if self.log_start < self.local_start && end < self.local_start {
             out.start_over_at = Some(self.log_start.min(end));
@@ -40,7 +41,8 @@ impl Partition {
     }
 
     pub(super) fn moved_to_remote(&self, mut head: Box<RemoteHead>, out: &mut Effects) {
-        // An earlier leader has copied the segment, and had deleted the records before its first epoch.
+        // The segment may have been uploaded by an earlier leader that had already deleted the records before
+        // its first epoch.
         head.log_start =
             head.epochs.entries().first().map_or(head.log_start, |(_, first)| head.log_start.max(*first));
         if self.leader().is_none() && head.local_start > self.position().log_end.max(head.log_start) {
@@ -55,8 +57,9 @@ impl Partition {
         self.log_start = head.log_start;
         self.epochs = head.epochs;
         self.set_producers(head.producers);
-        // The leader has chosen this head. The follower may now join the ISR and be elected before its next
-        // Fetch is answered, and must not take a replaced leader's late upload for records that it lacks.
+        // The leader has chosen this remote prefix, so the log counts as up to date. The follower may now
+        // join the ISR and be elected before its next Fetch is answered, and must then not mistake a late
+        // upload by a former leader for records that it lacks.
         self.is_proven |= self.follows().is_some();
     }
 }

@@ -1,4 +1,9 @@
-//! A replica after a crash or with a loss, until it has caught up with a leader or leads (docs/adr/0081).
+//! The state of a replica that has crashed or lost records, until it has caught up with a leader or is
+//! elected itself (docs/adr/0081).
+//!
+//! A log that lacks only its newest records is still a prefix of the partition, and simply continues to
+//! fetch. A log with any other [`Loss`] may have to be discarded and replicated again, which happens only
+//! after a leader has responded.
 
 use ottla_storage_core::recovery::Loss;
 use ottla_types::{Millis, NO_LEADER, Offset};
@@ -7,7 +12,8 @@ use super::{Effects, Partition, Role};
 use crate::{election::LogReport, fetcher::Position};
 
 impl Partition {
-    /// Notes how the log was found at the start. `unclean` is true if the broker did not shut down cleanly.
+    /// Records the state in which the log was found at startup. `unclean` is true if the broker did not shut
+    /// down cleanly.
     #[must_use]
     pub fn after_restart(mut self, unclean: bool, loss: Option<Loss>) -> Self {
         self.unclean = unclean;
@@ -31,12 +37,12 @@ impl Partition {
         }
     }
 
-    /// Returns the first offset that a salvage has given up.
+    /// Returns the first offset that a salvage has discarded.
     pub fn gap(&self) -> Option<Offset> {
         Some(self.loss()?.gap()?.clamp(self.local_start, self.log_end))
     }
 
-    /// True if the log is no true prefix of the partition, so that it may have to be replaced.
+    /// True if the log is not a prefix of the partition, so that it may have to be resynced.
     pub fn must_refill(&self) -> bool {
         self.loss().is_some_and(|loss| loss != Loss::End)
     }
@@ -60,7 +66,7 @@ impl Partition {
     pub fn report(&self) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
         let Position { log_start, log_end: end, .. } = self.position();
-        // A tiered log keeps its log start, but the bucket may lack the records of the lost segments.
+        // A tiered log keeps its log start, but remote storage may lack the records of the lost segments.
         let start =
             if matches!(self.loss(), Some(Loss::Start { .. })) { self.local_start } else { log_start };
         let entries = self.epochs.entries();
@@ -70,8 +76,9 @@ impl Partition {
         Some(LogReport { leader_epoch, start, end, epochs, loss })
     }
 
-    /// Notes that the disk may still have the loss. The next start would then treat the log as broken, so a
-    /// leader with other replicas commits nothing until [`stored`](Self::stored).
+    /// Records that the disk may still mark this replica as having a loss. After a restart, the log would
+    /// then be treated as incomplete, so a leader with other replicas commits nothing until
+    /// [`stored`](Self::stored) is called.
     pub fn await_store(&mut self) {
         self.awaits_store = true;
     }
@@ -81,13 +88,14 @@ impl Partition {
         self.awaits_store
     }
 
-    /// Notes that the disk has the present loss.
+    /// Records that the current value of [`loss`](Self::loss) is on disk.
     pub fn stored(&mut self, now: Millis, out: &mut Effects) {
         self.awaits_store = false;
         self.publish_if_advanced(now, out);
     }
 
-    /// Sets all records aside. The loss lasts until the replica has caught up.
+    /// Begins a resync, keeping the old segments in a stray directory. The replica counts as having a loss
+    /// until it has caught up.
     pub(super) fn start_over(&mut self, out: &mut Effects) {
         if self.leader().is_none() {
             // If a loss has moved the log start, the leader may have earlier records.
@@ -105,7 +113,7 @@ impl Partition {
         }
     }
 
-    /// Notes that a broken log now lacks only its end.
+    /// Records that an incomplete log now lacks only its newest records.
     pub(super) fn became_prefix(&mut self, out: &mut Effects) {
         if !self.must_refill() {
             return;
@@ -113,16 +121,18 @@ impl Partition {
         self.loss = Some(Box::new(Loss::End));
         out.store_loss = true;
         if self.leader().is_some() && !self.leads_copy() {
-            // The mirror stops, so nothing is fetched again. The cut has also removed the leader's epoch.
+            // The mirror is stopping, so nothing will be fetched again. The truncation has also removed the
+            // leader's epoch, which must begin again.
             self.begin_epoch(out);
             self.trusted(out);
         }
     }
 
-    /// Lets this leader's epoch begin at the gap of its salvaged log.
+    /// Handles the attempt to give all batches after the gap of a salvaged log this leader's epoch.
     ///
-    /// Other replicas may still have the lost records. With the old epochs they would take their logs for
-    /// equal, so a leader whose disk has refused the change must not lead.
+    /// Other replicas may still have the lost records, and with the old epochs they would wrongly conclude
+    /// that their logs equal the leader's. Therefore the replica must not lead if the rewrite has failed on
+    /// disk.
     pub(crate) fn restamped(&mut self, from: Offset, is_done: bool, out: &mut Effects) {
         let epoch = self.leader_epoch();
         if is_done {
@@ -136,7 +146,7 @@ impl Partition {
         }
     }
 
-    /// Notes that this log is the best one again: it has caught up, or the controller has elected it.
+    /// Clears the crash and loss state, because the replica has caught up or the controller has elected it.
     pub(super) fn trusted(&mut self, out: &mut Effects) {
         self.unclean = false;
         self.is_proven = true;

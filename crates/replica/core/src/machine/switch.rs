@@ -1,6 +1,8 @@
-//! The markers that end a mirror's copy (docs/adr/0079).
+//! The abort markers that a leader writes during the cutover of a mirrored partition (docs/adr/0079).
 //!
-//! An election that loses records can lose them, too. So each later leader looks for them.
+//! Before clients may write, the markers abort the transactions that the source cluster has left open, and
+//! reset the producers whose ids this cluster may have issued too. An election that loses records can also
+//! lose these markers, so each later leader checks for them and writes the missing ones again.
 
 use ottla_storage_core::{ProducerState, resetting};
 use ottla_types::{FinishedSwitch, MirrorState, Offset, ProducerEpoch, ProducerId};
@@ -8,7 +10,8 @@ use ottla_types::{FinishedSwitch, MirrorState, Offset, ProducerEpoch, ProducerId
 use super::{Partition, State};
 
 impl Partition {
-    /// Returns the finished switch whose markers this leader must write again. It refuses clients until then.
+    /// Returns the finished cutover whose markers this leader must write again. It refuses writes from
+    /// clients until it has done so.
     pub fn unmarked_switch(&self) -> Option<FinishedSwitch> {
         let switch = self.rules.switch?;
         (self.leader()?.unmarked_end > 0).then_some(switch)
@@ -16,12 +19,13 @@ impl Partition {
 
     /// Returns the next abort markers that must precede the first write of a client, for at most `most`
     /// producers. Call it until the list is empty. `None` unless this replica leads a partition whose mirror
-    /// stops, or has stopped.
+    /// is stopping or has stopped.
     ///
-    /// The markers end all copied transactions. They also reset each producer below `old_ids`, because this
-    /// cluster has issued that id, too. One last marker does that on all replicas, which may know producers
-    /// that this leader has expired. Kafka ignores it, so each known producer also gets markers with other
-    /// epochs, which remove its remembered batches.
+    /// The markers abort all open mirrored transactions. They also reset each producer with an id below
+    /// `old_ids`, because this cluster may have issued the same id. A special final marker resets all of
+    /// these ids at once on every replica, which is needed because followers may know producers that this
+    /// leader has expired. Kafka ignores that marker, so each known producer also gets markers with a
+    /// different producer epoch, which clear its cached batches.
     pub fn stop_markers(
         &mut self,
         old_ids: ProducerId,
@@ -48,7 +52,8 @@ impl Partition {
         let copied = self.producers().iter().filter(|(_, known)| known_offset(known) < Some(end));
         let marker = |(id, known)| Some((id, marker_epoch(&known, (0..old_ids).contains(&id))?));
         let markers: Vec<_> = copied.filter_map(marker).take(most).collect();
-        // After a gap, this cluster's producers may have written. Their retries must stay duplicates.
+        // If the markers were lost in a gap, this cluster's producers may have written since. They must not
+        // be reset, so that their retries are still recognized as duplicates.
         if old_ids <= 0 || self.has_producer_from(end) {
             markers
         } else if markers.is_empty() {
@@ -56,16 +61,18 @@ impl Partition {
         } else if self.producers().iter().any(|(id, _)| (0..old_ids).contains(&id)) {
             markers
         } else {
-            // Only a producer with an old id shows a later leader that the last marker is missing.
+            // A later leader can only tell that the final marker is missing if it finds a producer with an
+            // old id, so create one first.
             vec![(0, 0)]
         }
     }
 
-    /// Notes which producers need markers from a new leader. Call it before `begin_epoch`.
+    /// Determines which producers need markers from a new leader. Call it before `begin_epoch`.
     pub(super) fn plan_stop_markers(&mut self, is_recovering: bool) {
         let may_lack_tail = self.loss.is_some() || is_recovering;
         if self.rules.mirror == Some(MirrorState::Stopping) {
-            // The switch may finish with the report of the previous leader, and never ask this one.
+            // The cutover may finish based on the previous leader's report, without ever querying this
+            // leader.
             self.set_unmarked_end(self.log_end);
         } else if let Some(switch) = self.rules.switch
             && let Some(end) = self.end_of_copy(switch, may_lack_tail)
@@ -75,8 +82,9 @@ impl Partition {
         }
     }
 
-    /// Returns the offset after the last copied batch. If the copy is deleted, it returns the log start, but
-    /// only if the markers there may be lost. This cluster's producers before it then count as copied.
+    /// Returns the offset after the last mirrored batch. If all mirrored batches are deleted, it returns the
+    /// log start, but only if the markers there may have been lost. This cluster's producers before that
+    /// offset are then treated like mirrored ones.
     fn end_of_copy(&self, switch: FinishedSwitch, may_lack_tail: bool) -> Option<Offset> {
         let epochs = self.epochs.entries();
         let copied = epochs.partition_point(|(epoch, _)| *epoch < switch.own_epoch);
@@ -87,12 +95,13 @@ impl Partition {
         (may_lack_start || may_lack_tail && !self.has_producer_from(self.log_start)).then_some(self.log_start)
     }
 
-    /// True if the log ends with the copy or within the markers, or if a copied producer has outlasted them.
+    /// True if the log ends right after the mirrored batches or in the middle of the markers, or if it still
+    /// has the state of a mirrored producer that the markers should have removed.
     fn lacks_stop_markers(&self, end: Offset, switch: FinishedSwitch, may_lack_tail: bool) -> bool {
         let may_end_in_markers = may_lack_tail && !self.has_producer_from(end);
         let shows_loss = |(id, known): (ProducerId, ProducerState)| {
             let has_old_id = id < switch.old_ids;
-            // The first markers leave this state, and the last one removes it.
+            // The per-producer markers leave a producer in this state, and the final marker removes it.
             let is_half_reset = has_old_id && known.coordinator_epoch() == 0 && known.epoch() <= 1;
             match known_offset(&known) {
                 Some(offset) => offset < end && (has_old_id || known.transaction_start().is_some()),
@@ -118,7 +127,7 @@ fn known_offset(known: &ProducerState) -> Option<Offset> {
     known.last_offset().max(known.transaction_start())
 }
 
-/// Returns the epoch of the next marker for a copied producer, if it needs one.
+/// Returns the epoch of the next marker for a mirrored producer, if it needs one.
 fn marker_epoch(known: &ProducerState, has_old_id: bool) -> Option<ProducerEpoch> {
     match known.epoch() {
         epoch if known.transaction_start().is_some() => Some(epoch.max(0)),

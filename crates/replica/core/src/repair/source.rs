@@ -1,4 +1,5 @@
-//! Decides whether another replica serves all its committed records.
+//! Chooses the replicas from which a repair copies batches, and verifies that a replica can serve all its
+//! committed records before a corrupt one resyncs from it.
 
 use std::ops::Range;
 
@@ -10,28 +11,29 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 pub fn sources(node: NodeId, assigned: &Partition, image: &Image) -> Vec<NodeId> {
     let is_other = |other: &NodeId| *other != node && image.broker(*other).is_some_and(|it| !it.fenced);
     let mut others: Vec<_> = assigned.replicas.iter().copied().filter(is_other).collect();
-    // An unconfirmed batch must not hide a confirmed one.
+    // In-sync replicas come first, so that an uncommitted batch is not used where a committed one is
+    // available.
     others.sort_by_key(|other| !assigned.is_in_sync(*other));
     others
 }
 
 /// True if a source's batch with this last offset and epoch may replace one in a log with the epochs `own`.
-/// From the source's high watermark on, a batch may come from a replaced leader.
+/// At or above the source's high watermark, a batch may come from a former leader, so its epoch must match.
 pub fn is_candidate(own: &LeaderEpochs, last: Offset, epoch: LeaderEpoch, high_watermark: Offset) -> bool {
     last < high_watermark || own.epoch_of(last) == Some(epoch)
 }
 
-/// A source's response to a Fetch, with sound batches.
+/// A source's response to a Fetch, whose batches have passed their checksums.
 #[derive(Clone, Copy, Debug)]
 pub struct Served {
     /// The source's log start.
     pub log_start: Offset,
-    /// The first offset on the source's disk. `None` from Kafka.
+    /// The first offset on the source's disk. `None` if the source is a Kafka broker.
     pub local_start: Option<Offset>,
     /// The source's high watermark.
     pub high_watermark: Offset,
-    /// True if the source has [committed records above that](crate::Partition::has_stale_high_watermark), or
-    /// may have. Kafka does not tell.
+    /// True if the source may have [committed records above its high
+    /// watermark](crate::Partition::has_stale_high_watermark). Kafka brokers do not report this.
     pub is_stale: bool,
     /// The last offset of the batches; `None` if there are none.
     pub last: Option<Offset>,
@@ -58,13 +60,13 @@ pub struct SourceRead {
     seeks_start: bool,
     /// The first offset that this read has fetched.
     first: Option<Offset>,
-    /// The log start of the damaged replica.
+    /// The log start of the corrupt replica.
     own_start: Offset,
 }
 
 impl SourceRead {
-    /// Returns the offset of the next Fetch. The arguments describe the damaged replica, which has the
-    /// offsets `remote` only in the bucket.
+    /// Returns the offset of the next Fetch. The arguments describe the corrupt replica, and `remote` is the
+    /// range of offsets that it has only in remote storage.
     pub fn offset(&mut self, remote: Range<Offset>, high_watermark: Offset) -> Offset {
         if self.seeks_start {
             return high_watermark;
@@ -74,24 +76,26 @@ impl SourceRead {
         self.next
     }
 
-    /// Notes the response. Returns whether the source is healthy; `None` if another Fetch is needed.
+    /// Processes a response. Returns whether the source is healthy, or `None` if another Fetch is needed.
     pub fn answered(&mut self, answer: Result<Served, ErrorCode>) -> Option<bool> {
         match (answer, std::mem::take(&mut self.seeks_start)) {
-            // The read would end before records of which the damaged replica may have the last healthy copy.
+            // The verification would stop at the stale high watermark, and miss later records of which the
+            // corrupt replica may have the last intact copy.
             (Ok(Served { is_stale: true, .. }), _) => return Some(false),
             // A follower may have learned a later log start from an earlier leader.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
             (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
-            // Such batches are not confirmed, so the source may lack records.
+            // These batches are not committed yet, so the source may lack records.
             (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
-            // A new log gets all local records of the source, also those that this one has offloaded.
+            // A resync fetches all local records of the source, including those that this replica has
+            // offloaded, so they must be verified too.
             (Ok(Served { local_start: Some(start), .. }), false)
                 if Some(start.max(self.own_start)) < self.first =>
             {
                 self.next = start;
                 self.first = Some(start);
             }
-            // The source still waits for the bucket.
+            // The source is still waiting for remote storage.
             (Ok(Served { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
                 return Some(false);
             }
@@ -111,8 +115,8 @@ impl SourceRead {
 mod tests {
     use super::*;
 
-    /// Reads a source with batches of ten records, for a replica with the offsets 10 to 40. Returns the
-    /// verdict and the fetched offsets.
+    /// Reads a source with batches of ten records, for a replica with the offsets 10 to 40. Returns whether
+    /// the source is healthy, and the fetched offsets.
     fn read(log_start: Offset, high_watermark: Offset, damaged: Option<Offset>) -> (bool, Vec<Offset>) {
         let mut read = SourceRead::default();
         let mut offsets = Vec::new();

@@ -1,4 +1,4 @@
-//! The facts that a leader exchanges with the controller and with its followers.
+//! The data that a leader exchanges with the controller and with its followers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,13 +16,13 @@ pub struct BrokerRegistration {
     pub active: bool,
 }
 
-/// The registered brokers. They decide which replicas may join an in-sync set (KIP-841, KIP-903). The default
+/// The registered brokers, which determine the replicas that may join an ISR (KIP-841, KIP-903). The default
 /// has no information and permits all replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Brokers(Option<Arc<BTreeMap<NodeId, BrokerRegistration>>>);
 
 impl Brokers {
-    /// Creates the list from all registered brokers. Unregistered brokers may not join an in-sync set.
+    /// Creates the list from all registered brokers. Unregistered brokers may not join an ISR.
     pub fn new(registered: impl IntoIterator<Item = (NodeId, BrokerRegistration)>) -> Self {
         Self(Some(Arc::new(registered.into_iter().collect())))
     }
@@ -72,12 +72,13 @@ pub struct LeaderTerm {
     pub isr: Vec<NodeId>,
     /// Replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
     pub newcomers: Vec<NodeId>,
-    /// Followers that have withdrawn. Their fetches do not count, so that they are not proposed as in sync.
+    /// Followers that have made themselves ineligible. Their fetches are ignored, so that they are not
+    /// proposed for the ISR.
     pub withdrawn: Vec<NodeId>,
     /// True if a reassignment removes replicas as soon as this leader reports that its log is synced.
     pub awaits_sync: bool,
-    /// True if the leader must scrub its log before that report. A removed replica may have the last healthy
-    /// copy of a batch (docs/adr/0062).
+    /// True if the leader must scrub its log before that report, because a removed replica may have the last
+    /// intact copy of a batch (docs/adr/0062).
     pub awaits_scrub: bool,
     /// True if the leader was elected uncleanly and has not reported its recovery yet (KIP-704).
     pub recovering: bool,
@@ -91,7 +92,8 @@ pub struct LeaderTerm {
 impl LeaderTerm {
     /// Returns the term of a partition's leader. All arguments must come from the same metadata image.
     pub fn of(assigned: &Assigned, brokers: Brokers, rules: Rules) -> Self {
-        // A cancellation must be able to end a move that is stuck at damage without a healthy copy.
+        // A cancellation needs no scrub unless it removes an in-sync replica, because it must be able to end
+        // a reassignment that is stuck on corruption without an intact copy.
         let may_remove_copy = !assigned.is_cancelled()
             || assigned.removing_replicas.iter().any(|node| assigned.is_in_sync(*node));
         let has_left =
@@ -112,15 +114,15 @@ impl LeaderTerm {
     }
 }
 
-/// A proposed change of the in-sync set, for an AlterPartition request.
+/// A proposed change of the ISR, for an AlterPartition request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
     /// Epoch of this leader.
     pub leader_epoch: LeaderEpoch,
     /// Partition epoch on which the proposal is based.
     pub partition_epoch: i32,
-    /// The proposed in-sync set. Every AlterPartition request also reports that the leader has recovered from
-    /// an unclean election.
+    /// The proposed ISR. Every AlterPartition request also reports that the leader has recovered from an
+    /// unclean election.
     pub isr: Vec<NodeId>,
     /// Number of in-sync replicas before the change.
     pub members_before: usize,
@@ -129,27 +131,27 @@ pub struct IsrProposal {
     pub broker_epochs: Vec<i64>,
 }
 
-/// The controller's answer to an [`IsrProposal`]. There is no `IsrAnswer` after errors that leave the current
-/// in-sync set unknown. The proposal then stays pending, and the members of both sets count as in sync until
+/// The controller's response to an [`IsrProposal`]. There is no `IsrAnswer` after errors that leave the
+/// current ISR unknown. The proposal then stays pending, and the members of both sets count as in sync until
 /// the controller publishes the partition again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrAnswer {
-    /// The controller has set this in-sync set. The leader applies it at once only if no replica was removed.
+    /// The controller has set this ISR. The leader applies it at once only if no replica was removed.
     ///
-    /// A smaller set waits until the controller publishes it. The controller may have used a higher
-    /// `min.insync.replicas` that this broker does not know yet. The controller then keeps the removed
-    /// replicas as eligible leaders (KIP-966). These would lack records that this leader commits without
-    /// them.
+    /// A smaller ISR takes effect only when it arrives in the metadata, because the controller may have used
+    /// a higher `min.insync.replicas` that this broker does not know yet. In that case the controller keeps
+    /// the removed replicas as eligible leaders (KIP-966), and they would lack any records that this leader
+    /// committed without them.
     Decided {
         /// Epoch of the leader.
         leader_epoch: LeaderEpoch,
         /// Partition epoch after the change.
         partition_epoch: i32,
-        /// The in-sync set.
+        /// The new ISR.
         isr: Vec<NodeId>,
     },
-    /// The controller has refused the proposal, and the previous in-sync set is still valid
-    /// (`INELIGIBLE_REPLICA`, `OPERATION_NOT_ATTEMPTED`). The leader may propose the set again later.
+    /// The controller has refused the proposal, and the previous ISR is still valid (`INELIGIBLE_REPLICA`,
+    /// `OPERATION_NOT_ATTEMPTED`). The leader may propose the change again later.
     Refused,
 }
 
@@ -160,12 +162,12 @@ pub enum IsrOutcome {
     Answered(IsrAnswer),
     /// The proposal must be sent again.
     Retry,
-    /// The metadata of this broker or of the controller is out of date. The next image has the in-sync set.
+    /// The metadata of this broker or of the controller is out of date. The next image has the current ISR.
     Dropped(ErrorCode),
 }
 
 impl IsrOutcome {
-    /// True if the next request must wait, because it would repeat the proposal.
+    /// True if the next request must be delayed, because it would repeat the proposal.
     pub fn needs_pause(&self) -> bool {
         matches!(self, Self::Retry | Self::Answered(IsrAnswer::Refused))
     }

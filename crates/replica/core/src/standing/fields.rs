@@ -22,10 +22,11 @@ const MAX_TOPICS: usize = 64;
 pub struct ReachReport {
     /// The brokers that answer neither fetches nor probes.
     pub unreachable: BTreeSet<NodeId>,
-    /// True if only `replica.lag.time.max.ms` may remove this broker's followers from in-sync sets.
+    /// True if only `replica.lag.time.max.ms` may remove this broker's followers from the ISR.
     pub keeps_followers: bool,
     /// The topics with records that were written with `acks=1` or `acks=0`, and that an in-sync follower
-    /// lacks. A hand-over could lose them. Without a list, the broker hands nothing over.
+    /// lacks. A leadership handover could lose these records. Without this list, the controller hands over
+    /// none of the broker's partitions.
     pub unreplicated: Option<BTreeSet<TopicId>>,
 }
 
@@ -42,7 +43,7 @@ impl ReachReport {
         out.into()
     }
 
-    /// Decodes the field's value. `None` if its version is unknown or it is cut off.
+    /// Decodes the field's value. `None` if its version is unknown or it is truncated.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
         let keeps_followers = bytes.try_get_u8().ok()? != 0;
@@ -55,16 +56,16 @@ impl ReachReport {
     }
 }
 
-/// The controller's terms for a session.
+/// What the controller tells a broker about its session in a heartbeat response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionGrant {
-    /// `broker.session.timeout.ms` of the controller. The broker's own file may have another value.
+    /// `broker.session.timeout.ms` of the controller. The broker's own configuration may have another value.
     pub timeout_ms: i32,
     /// Offset of the controller's last metadata record.
     pub metadata_offset: Offset,
     /// True if an in-sync follower cannot reach the broker. Its next report lists the unreplicated topics.
     pub is_unreachable: bool,
-    /// Offset of the metadata record with which the broker has just handed partitions over, or -1.
+    /// Offset of the metadata record that has just moved partitions from this broker to other leaders, or -1.
     pub hand_over_offset: Offset,
 }
 

@@ -1,4 +1,4 @@
-//! Tests of a broker's standing.
+//! Tests of a broker's session state and connectivity.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The reassignments before whose end a leader scrubs its log.
+//! Checks which reassignments make the leader scrub its log before they complete.
 
 use ottla_metadata::{LeaderRecoveryState, Partition};
 use ottla_replica_core::{Brokers, LeaderTerm, Rules};

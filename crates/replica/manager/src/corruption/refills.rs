@@ -1,7 +1,7 @@
-//! Follows broken replicas until a leader has refilled them (docs/adr/0081).
+//! Supervises incomplete replicas until they have resynced from a leader (docs/adr/0081).
 //!
-//! Such a replica stays withdrawn until it has caught up and synced. Its old log is deleted only after that,
-//! because the leader may turn out to lack some of its records.
+//! Such a replica stays out of the ISR and ineligible for leadership until it has caught up and synced its
+//! log. Its old log is deleted only after that, because the leader may turn out to lack some of its records.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -13,7 +13,7 @@ use crate::{Replica, log_dirs::Dir, partition::Withdrawal, parts::Parts};
 /// Time in ms after which the progress of the replicas is checked again.
 const CHECK_MS: i64 = 500;
 
-/// The refills in one log dir.
+/// The resyncs in one log directory.
 pub(crate) struct Refills {
     parts: Parts,
     dir: Arc<Dir>,
@@ -44,7 +44,8 @@ impl Refills {
     }
 }
 
-/// Withdraws a broken replica, or lets a refilled one return. Returns `None` if its disk has failed to sync.
+/// Makes an incomplete replica ineligible, or a resynced one eligible again. Returns `None` if its disk has
+/// failed to sync.
 fn update_withdrawal(parts: &Parts, replica: &Replica) -> Option<()> {
     let image = parts.registry.image();
     let assigned = image.partition_by_id(replica.topic_id, replica.name.partition);
@@ -57,14 +58,15 @@ fn update_withdrawal(parts: &Parts, replica: &Replica) -> Option<()> {
     Some(())
 }
 
-/// Syncs the log of a replica, and the end of its loss.
+/// Syncs the log of a replica, and then the store, which records that its loss is over.
 fn sync(replica: &Replica) -> Option<()> {
     let place = Arc::clone(&replica.place());
     replica.on_disk(|| place.reader.sync_up_to(place.reader.log_end()))?;
     replica.on_disk(|| place.dir.storage.sync_store())
 }
 
-/// Deletes an old log or leaves it to the operator. Returns `None` while its refill is not over.
+/// Deletes an old log if the resync has replaced all its records, and otherwise leaves it to the operator.
+/// Returns `None` while the resync is still running.
 fn settle(parts: &Parts, dir: &Dir, old: &OldLog) -> Option<()> {
     let replica = parts.registry.by_id(old.id);
     let is_replaced = match &replica {
@@ -78,8 +80,9 @@ fn settle(parts: &Parts, dir: &Dir, old: &OldLog) -> Option<()> {
     } else {
         dir.check(old.keep())?;
         tracing::warn!(
-            "{} may have the only copy of some records: they were never committed, or an election has given them \
-             up. Read the files with kafka-dump-log, and delete the directory if its data is not needed",
+            "{} may have the only copy of some records: they were never committed, or a leader election has \
+             discarded them. Read the files with kafka-dump-log, and delete the directory if its data is \
+             not needed",
             old.path.display()
         );
     }

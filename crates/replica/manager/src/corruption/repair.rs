@@ -1,4 +1,4 @@
-//! Repairs the damaged replicas of one log dir. The rules are in `ottla_replica_core::repair`.
+//! Repairs the corrupt replicas of one log directory. The rules are in `ottla_replica_core::repair`.
 
 mod sources;
 
@@ -38,11 +38,11 @@ pub(crate) struct Repairs {
 #[derive(Default)]
 struct Case {
     repair: Repair,
-    /// Damage that is logged and not repaired yet.
+    /// Corrupt ranges that were logged and are not repaired yet.
     found: Vec<Damage>,
-    /// Damage that is logged as having no healthy copy.
+    /// Corrupt ranges that were logged as having no healthy copy.
     hopeless: Vec<Damage>,
-    /// Base offsets of damaged segments without an index. Only a new log can replace them.
+    /// Base offsets of corrupt segments without an index. Only a resync can replace them.
     unindexed: BTreeSet<Offset>,
 }
 
@@ -51,7 +51,8 @@ impl Repairs {
         Self { parts, dir, cases: BTreeMap::new(), inspected: HashMap::new() }
     }
 
-    /// Does the work that is due. Returns the time in ms until the next work; `None` if there is no damage.
+    /// Does the work that is due. Returns the time in ms until the next work; `None` if no corruption is
+    /// known.
     pub(crate) fn run(&mut self) -> Option<i64> {
         let registry = Arc::clone(&self.parts.registry);
         let now = self.parts.registry.clock.ticks();
@@ -76,8 +77,8 @@ impl Repairs {
         self.dir.threads.scrub.alarm.is_stopped()
     }
 
-    /// Verifies a whole segment after a failed read, because damage seldom comes alone. Opens a case for the
-    /// findings.
+    /// Verifies a whole segment after a failed read, because corruption is seldom limited to one batch.
+    /// Starts a repair if it finds any.
     fn inspect(&mut self, replica: &Replica, segment: Offset, now: Millis) {
         let reader = Arc::clone(&replica.place().reader);
         if let Entry::Vacant(entry) = self.inspected.entry((replica.id(), segment)) {
@@ -106,8 +107,9 @@ impl Repairs {
         if self.cases.entry(replica.id()).or_default().unindexed.insert(segment) {
             self.dir.counts.found.add(1);
             tracing::error!(
-                "{} is damaged: {fault}. The segment has no index, so none of its records can be read. The replica \
-                 starts over from a healthy leader if it can. Otherwise stop the broker, and restore or remove the file",
+                "{} is corrupt: {fault}. The segment has no index, so none of its records can be read. The \
+                 replica resyncs from a healthy leader if it can. Otherwise stop the broker, and restore or \
+                 remove the file",
                 replica.name
             );
         }
@@ -118,8 +120,8 @@ impl Repairs {
     fn advance(&self, replica: &Arc<Replica>, case: &mut Case) -> Option<Millis> {
         let registry = &self.parts.registry;
         while !self.is_stopped() {
-            // A withdrawal begins before the image is read. So no return is sent after the image that the
-            // rules see.
+            // Update the eligibility before reading the image, so that no request to become eligible again is
+            // sent after the image on which the next step is based.
             self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
             let now = registry.clock.ticks();
             let image = registry.image();
@@ -150,7 +152,7 @@ impl Repairs {
                     case.repair.source_read(registry.clock.ticks(), node, is_healthy);
                 }
                 Step::StartOver => self.start_over(replica, case),
-                // Reads may have found more damage meanwhile.
+                // Reads may have found more corruption in the meantime.
                 Step::Done if !case.found.is_empty() || !replica.complete_producers() => {
                     case.repair = Repair::default();
                     return Some(now.plus(PAUSE_MS));
@@ -174,7 +176,7 @@ impl Repairs {
         };
         copy_all().unwrap_or_else(|fault| {
             if fault.is_damage() && !matches!(fault, Fault::Io { op: "sync", .. }) {
-                // A bad sector may refuse writes, too. A new log gets other sectors.
+                // A bad sector may refuse writes too, so resync, which puts the log into other sectors.
                 return Copied::OtherBytes;
             }
             replica.fail(&fault);
@@ -184,8 +186,8 @@ impl Repairs {
 
     fn start_over(&self, replica: &Replica, case: &mut Case) {
         tracing::warn!(
-            "{} starts over from its leader: the damaged bytes cannot be replaced in place, usually because the log is \
-             compacted",
+            "{} resyncs from its leader, because the corrupt batches cannot be repaired in place. This is \
+             usual for compacted logs",
             replica.name
         );
         replica.on(Event::StartOver);
@@ -196,14 +198,14 @@ impl Repairs {
         }
     }
 
-    /// Logs and counts the damage that is new, and that is gone.
+    /// Logs and counts the corrupt ranges that have appeared or disappeared since the last call.
     fn log_changes(&self, replica: &Replica, case: &mut Case) {
         let reader = Arc::clone(&replica.place().reader);
         let name = &replica.name;
         let known = reader.damage();
         case.unindexed.retain(|base| reader.segments().iter().any(|segment| segment.base_offset == *base));
         for Damage { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
-            let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the damaged" };
+            let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the corrupt" };
             tracing::info!("{name}: {outcome} offsets {} to {}", offsets.start, offsets.end - 1);
             self.dir.counts.repaired.add(1);
         }
@@ -211,8 +213,8 @@ impl Repairs {
             if !overlaps(&damage, &case.found) {
                 let Damage { segment, bytes, offsets } = &damage;
                 tracing::error!(
-                    "{name} is damaged: offsets {} to {} cannot be read from {} (bytes {} to {}). The replica copies \
-                     them from another one if it can. Check the disk",
+                    "{name} is corrupt: offsets {} to {} cannot be read from {} (bytes {} to {}). The \
+                     broker copies them from another replica if it can. Check the disk",
                     offsets.start,
                     offsets.end - 1,
                     reader.segment_path(*segment).display(),
@@ -225,7 +227,7 @@ impl Repairs {
         }
     }
 
-    /// Names the remedy for damage that an attempt has left, once.
+    /// Tells the operator, once for each corrupt range, what to do if an attempt has failed to repair it.
     fn log_hopeless(&self, replica: &Replica, case: &mut Case) {
         let reader = Arc::clone(&replica.place().reader);
         if case.repair.has_failed() {
@@ -234,7 +236,7 @@ impl Repairs {
                     tracing::error!(
                         "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
                          again. Start the other replicas, check the object store if the topic is tiered, or restore \
-                         the file from a backup. To give up these records, stop the broker and run \
+                         the file from a backup. To discard these records, stop the broker and run \
                          `ottla storage salvage {}`",
                         replica.name,
                         damage.offsets.start,

@@ -1,4 +1,8 @@
-//! The scrub: verifies all logs of a dir in turn, at a limited rate. The same thread repairs damage.
+//! The scrubber thread of a log directory, which verifies the checksums of all its logs in turn, at a limited
+//! rate.
+//!
+//! The position is stored periodically, so that a pass continues after a restart. The same thread also runs
+//! repairs, supervises resyncs, and performs the scrubs that reassignments wait for.
 
 mod reassignments;
 
@@ -21,13 +25,14 @@ const SAVE_MS: i64 = 60_000;
 /// Longest sleep in ms. The wall clock may jump meanwhile.
 const MAX_SLEEP_MS: i64 = 600_000;
 
-/// Sleep in ms while the dir or the broker is not in service.
+/// Sleep in ms while the directory or the broker is not in service.
 const IDLE_MS: i64 = 1_000;
 
-/// Bytes that each step counts at least, so that many small logs are paced, too.
+/// Minimum number of bytes that a step is charged against the rate limit, so that scrubbing many small logs
+/// is throttled too.
 const MIN_STEP: u64 = 4 << 10;
 
-/// Starts the thread of a dir.
+/// Starts the scrubber thread of a log directory.
 pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
     let own = Arc::clone(dir);
     let registry = Arc::clone(&parts.registry);
@@ -61,7 +66,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
     })
 }
 
-/// A pass through the logs of a dir.
+/// One pass through all logs of a directory.
 struct Pass {
     began: Millis,
     /// The logs that are left, the next one last.
@@ -77,7 +82,7 @@ struct Pass {
     buffer: Vec<u8>,
 }
 
-/// Verifies the next bytes, or begins a pass if one is due. Returns the time from the begin of this step to
+/// Verifies the next bytes, or begins a pass if one is due. Returns the time from the start of this step to
 /// the next one.
 fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration {
     if dir.is_offline() || dir.activity.state() != DiskState::Answers || registry.generation() == 0 {
@@ -104,7 +109,7 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
     counts.progress.store(progress.to_bits(), Ordering::Relaxed);
     if is_over {
         counts.passes.add(1);
-        // A full disk may not have stored the end of the pass.
+        // Compute the wait here, because on a full disk the end of the pass may not have been stored.
         let wait_ms = pass.began.plus(registry.config().dirs.scrub_interval_ms).since(registry.clock.wall());
         *current = None;
         return millis(wait_ms.clamp(1, MAX_SLEEP_MS));
@@ -169,7 +174,8 @@ impl Pass {
         let replica = replica.filter(|replica| replica.place().dir.number == dir.number);
         let scrubbed = replica.and_then(|replica| {
             let reader = Arc::clone(&replica.place().reader);
-            // Later records are left to the next pass. A busy log would never end otherwise.
+            // Later records are left to the next pass, because otherwise the scrub of a busy log would never
+            // end.
             if self.offset >= *self.end.get_or_insert_with(|| reader.log_end()) {
                 return None;
             }

@@ -1,11 +1,16 @@
 //! Hands the partitions of a hung or full disk over to other brokers, if these can serve them (ADR 0027).
+//!
+//! A replica does this by marking itself ineligible, which removes it from the ISR and moves its leadership.
+//! For a hung disk, the broker first checks that the disk of another in-sync replica, the witness, still
+//! works.
 
 use ottla_types::{ErrorCode, Millis, NodeId};
 
 use crate::{Replica, corruption::repair::Sources, log_dirs::Dir, partition::Withdrawal, parts::Parts};
 
-/// Time in ms for which the disk of another broker must work while this one hangs. Brokers notice the begin
-/// and the end of a common pause up to one probe apart, so this time is longer than that.
+/// Time in ms for which the disk of another broker must work while this one hangs. It is longer than the
+/// probe interval, because brokers notice the start and the end of a shared storage pause up to one probe
+/// apart.
 const WITNESS_MS: i64 = 4_000;
 
 /// The progress of the failover from one hung disk.
@@ -19,20 +24,21 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    /// Takes the next step for a dir that hangs. May wait some seconds for another broker.
+    /// Takes the next step for a directory whose disk hangs. May wait some seconds for another broker.
     pub(crate) fn advance(&mut self, parts: &Parts, dir: &Dir) {
         if !self.has_withdrawn && self.has_witness(parts, dir) {
             withdraw(parts, dir);
             self.has_withdrawn = true;
         }
-        // A hung metadata log hides the new leaders, so the controller's response must do as the proof.
+        // If the metadata log is on the hung disk, this broker never sees the new leaders, so the
+        // controller's response has to serve as the proof that leadership has moved.
         if self.has_withdrawn && (parts.assignments.are_confirmed() || parts.standing.is_aside()) {
             parts.registry.each_in(dir, |replica| fail_writes(replica, dir));
         }
     }
 
-    /// True if the disk of an in-sync replica has worked for long enough. Shared storage pauses for all
-    /// brokers at once, and new leaders would then only cause duplicates.
+    /// True if the disk of another in-sync replica has worked for long enough. Without this check, a pause of
+    /// shared storage, which affects all brokers at once, would move leaders and only cause duplicates.
     fn has_witness(&mut self, parts: &Parts, dir: &Dir) -> bool {
         let mut candidates = Vec::new();
         parts.registry.each_in(dir, |replica| {
@@ -55,7 +61,7 @@ fn others_in_sync(parts: &Parts, replica: &Replica) -> Vec<NodeId> {
     partition.iter().flat_map(|it| &it.isr).copied().filter(|node| *node != parts.registry.node).collect()
 }
 
-/// Withdraws the replicas of a hung dir that other replicas can replace.
+/// Makes the replicas of a hung directory ineligible, if their partitions have other in-sync replicas.
 fn withdraw(parts: &Parts, dir: &Dir) {
     let mut count = 0;
     parts.registry.each_in(dir, |replica| {
@@ -64,11 +70,12 @@ fn withdraw(parts: &Parts, dir: &Dir) {
             count += 1;
         }
     });
-    tracing::warn!("Replicas of log dir {} that leave their in-sync sets: {count}", dir.path().display());
+    tracing::warn!("Replicas of log dir {} that leave the ISR: {count}", dir.path().display());
 }
 
-/// Sends the clients that wait for a withdrawn replica to the new leader. Their records may still reach the
-/// log, so the clients of all other replicas keep waiting.
+/// Fails the writes that wait for an ineligible replica, so that their clients retry at the new leader. The
+/// clients of all other replicas keep waiting, because their records may still reach the log, and a retry
+/// would duplicate them.
 fn fail_writes(replica: &Replica, dir: &Dir) {
     if replica.is_withdrawn() {
         dir.syncer.fail_waiting(&replica.place().reader);
@@ -76,16 +83,17 @@ fn fail_writes(replica: &Replica, dir: &Dir) {
     }
 }
 
-/// Withdraws the leaders on a full disk, or ends these withdrawals.
+/// Makes the leaders on a full disk ineligible, or makes them eligible again once that no longer helps.
 ///
-/// Replicas hold the same records, so their disks often fill together. Therefore only a leader withdraws, and
-/// only while the others can accept writes without it. One replica always remains for reads and deletions.
+/// Replicas hold the same records, so their disks often fill up together. Therefore only a leader makes
+/// itself ineligible, and only while the other replicas can accept writes without it. One replica always
+/// remains for reads and deletions.
 pub(crate) fn follow_disk_space(parts: &Parts, dir: &Dir) {
     let is_full = !dir.space().accepts(false);
     parts.registry.each_in(dir, |replica| {
         let has_led = replica.view().is_leader || replica.is_withdrawn_for(Withdrawal::Full);
         let needed = replica.settings.load().min_insync_replicas.max(1);
-        // A withdrawn replica cannot complete its move to another log dir.
+        // An ineligible replica cannot complete its move to another log directory.
         let withdraws = is_full
             && has_led
             && others_in_sync(parts, replica).len() >= needed

@@ -1,8 +1,10 @@
-//! Full disks. Appends are refused until there is room again. Reads and deletions continue.
+//! Handles full disks: appends are refused until there is free space again, while reads and deletions
+//! continue.
 //!
-//! Kafka takes a log dir with a full disk offline until the broker restarts. In Ottla the dir stays online,
-//! so deletions can free space. Deletions write to the RocksDB store, so a reserve file keeps space for the
-//! store. The file is removed when the disk is full, and created again when there is room.
+//! Kafka takes a log directory with a full disk offline until the broker restarts. In Ottla the directory
+//! stays online, so that deletions can free space. Because deletions themselves write to the RocksDB store, a
+//! reserve file sets space aside for it. That file is removed when the disk is full, and created again when
+//! enough space is free.
 
 use std::{
     collections::HashMap,
@@ -16,8 +18,8 @@ use crate::{
 
 /// Number of topics in the log line about a full disk.
 const LARGEST: usize = 5;
-/// With fewer free inodes, a full disk stays full, and the log names inodes as the cause. The limit is above
-/// 0, because a failed write and the reserve free some.
+/// With fewer free inodes than this, a full disk stays full, and the error message names inodes as the cause.
+/// The limit is above 0, because a failed write and the removal of the reserve free a few inodes.
 const FEW_INODES: u64 = 16;
 
 /// Decides which appends to accept. `free` is the disk's free space in bytes, and `reserve` the reserve's
@@ -34,7 +36,7 @@ fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inod
 
 /// Measurements of a full disk.
 pub(crate) struct Full {
-    /// True if the disk had room at the previous check, or was full for another reason.
+    /// True if the disk was not full at the previous check, or was full for another reason.
     pub(crate) is_new: bool,
     /// Used and free space in bytes, before the reserve was freed.
     used: u64,
@@ -42,7 +44,7 @@ pub(crate) struct Full {
     lacks_inodes: bool,
 }
 
-/// Checks the free space of a log dir. Returns `None` if its disk has room.
+/// Checks the free space of a log directory. Returns `None` if its disk is not full.
 pub(crate) fn check(dir: &Dir) -> Option<Full> {
     let space = dir.space();
     let accepted_all = space.accepts(false);
@@ -64,7 +66,7 @@ pub(crate) fn check(dir: &Dir) -> Option<Full> {
             space.set(accepts, true);
             if !accepted_all {
                 let path = dir.path().display();
-                tracing::info!("Log dir {path} has room again and accepts writes: {} free", megabytes(free));
+                tracing::info!("Log dir {path} accepts writes again: {} free", megabytes(free));
             }
         }
         return None;
@@ -78,8 +80,8 @@ pub(crate) fn check(dir: &Dir) -> Option<Full> {
     Some(Full { is_new, used: total.saturating_sub(free), free, lacks_inodes })
 }
 
-/// Logs which topics and other files fill the disk. `unhosted` are the logs without a replica. These are all
-/// logs, until the first image is applied.
+/// Logs which topics and other files fill the disk. `unhosted` are the logs without a replica, which includes
+/// all logs until the first image is applied.
 pub(crate) fn report(dir: &Dir, full: &Full, registry: &Registry, unhosted: &Logs) {
     let path = dir.path().display();
     if full.lacks_inodes {
@@ -104,9 +106,9 @@ pub(crate) fn report(dir: &Dir, full: &Full, registry: &Registry, unhosted: &Log
     let largest = topics.iter().take(LARGEST).map(|(name, size)| format!("{name} {}", megabytes(*size)));
     let largest = if topics.is_empty() { "none".into() } else { largest.collect::<Vec<_>>().join(", ") };
     tracing::error!(
-        "The disk of log dir {path} is full, so writes are refused until there is room. Its logs have {}, and \
-         other files {}. Largest topics: {largest}. To make room, delete records or topics, lower their \
-         retention.ms or retention.bytes, or remove other files",
+        "The disk of log dir {path} is full, so writes are refused until space is freed. Its logs use {}, \
+         and other files {}. Largest topics: {largest}. To free space, delete records or topics, lower \
+         their retention.ms or retention.bytes, or remove other files",
         megabytes(logs),
         megabytes(full.used.saturating_sub(logs))
     );
@@ -128,7 +130,7 @@ mod tests {
         // With the reserve filled.
         assert_eq!([99, 4, 3, 0].map(|free| decide(true, true, free, reserve)), [All, All, Needed, Needed]);
         assert_eq!(decide(false, true, 99, reserve), Needed, "a write has failed");
-        // With the reserve free, there must be more room before the next change.
+        // Once the reserve is freed, much more free space is needed before all appends are accepted again.
         let freed = [48, 47, 8, 7, 0].map(|free| decide(false, false, free, reserve));
         assert_eq!(freed, [All, Needed, Needed, Nothing, Nothing]);
         assert_eq!(decide(true, false, 47, reserve), Needed, "the disk was full at the start");

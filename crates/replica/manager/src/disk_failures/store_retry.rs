@@ -1,12 +1,14 @@
-//! Losses that the store has refused for now, as on a full disk (docs/adr/0024).
+//! Retries storing the loss state of replicas after the RocksDB store has temporarily refused it, as on a
+//! full disk (docs/adr/0024).
 //!
-//! An elected replica leads anyway, because only a leader can delete records. Later elections rely on these
-//! facts, so that leader commits nothing until the upkeep thread has stored them.
-//! The markers of a mirror's switch are retried in the same way.
+//! An elected replica leads even if that write has failed, because only a leader can delete records and
+//! thereby free space. Later elections rely on the stored state, however, so the leader commits nothing until
+//! the upkeep thread has stored it. The abort markers of a mirror's cutover are retried in the same way.
 
 use crate::{log_dirs::Dir, partition::loss, registry::Registry};
 
-/// Stores and syncs the refused facts of a dir, until the store refuses one again.
+/// Stores and syncs the loss state of a directory's replicas if an earlier write has failed. Stops at the
+/// first new failure.
 pub(crate) fn retry(dir: &Dir, registry: &Registry) {
     if !dir.unstored.take() {
         return;
@@ -23,7 +25,7 @@ pub(crate) fn retry(dir: &Dir, registry: &Registry) {
         Ok(()) => registry.each_in(dir, |replica| {
             dir.unstored.note(replica.confirm_store() && replica.restore_stop_markers())
         }),
-        // The report of a full disk would wake this thread again at once.
+        // Reporting the full disk would wake this thread again at once, and cause a busy loop.
         Err(fault) if fault.is_temporary() => {}
         Err(fault) => dir.fail(&fault),
     }

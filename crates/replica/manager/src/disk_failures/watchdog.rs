@@ -1,4 +1,8 @@
-//! Watches all log dirs, on a thread that never waits for a disk or for a partition.
+//! The watchdog thread, which detects hung disks and takes the replicas of failed log directories out of
+//! service.
+//!
+//! It never waits for a disk or for a partition's lock, so it keeps running when other threads are blocked on
+//! a hung disk.
 
 use std::{
     io,
@@ -18,7 +22,7 @@ use crate::{
     parts::Parts,
 };
 
-/// Time between two looks at disks that are in use, and at idle ones, in ms.
+/// Interval in ms between two checks while a disk is in use, and while all are idle.
 const BUSY_TICK_MS: i64 = 500;
 const IDLE_TICK_MS: i64 = 1_000;
 
@@ -34,10 +38,11 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
         while alarm.sleep(millis(tick)) {
             handle_failed_dirs(&parts);
             let now = parts.registry.clock.ticks();
-            // A process that was suspended must not blame its disks.
+            // Time in which the whole process was suspended must not count as slowness of its disks.
             let slept = now.since(std::mem::replace(&mut before, now));
             let passed = slept.clamp(0, tick);
-            // A call that the suspension has delayed may end only after this look.
+            // A disk operation that the suspension has delayed may finish only after this check, so the
+            // suspension is also taken into account at the next one.
             let paused = millis((slept - passed).max(std::mem::replace(&mut paused_before, slept - passed)));
             for dir in parts.dirs.online() {
                 watch(&parts, dir, &mut ages[dir.number], &mut failovers[dir.number], passed);
@@ -63,8 +68,9 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover
             *failover = Failover::default();
         }
     }
-    // An error lets a producer go to the new leader, or frees its connection for the other log dirs.
-    // Otherwise it would only lose the records with acks=0.
+    // Fail produce requests only if that helps, by sending the producer to the new leader or by freeing its
+    // connection for the other log directories. Otherwise the error would achieve nothing except losing
+    // records with acks=0.
     let helps =
         || failover.has_withdrawn || parts.dirs.online().any(|it| it.activity.state() == DiskState::Answers);
     dir.activity.fails_producers.store(state == DiskState::Hangs && helps(), Ordering::Release);
@@ -86,7 +92,7 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover
     parts.replication.replace_fetchers_in(dir.number);
 }
 
-/// Takes the replicas of newly failed dirs out of service.
+/// Takes the replicas of newly failed directories out of service.
 pub(crate) fn handle_failed_dirs(parts: &Parts) {
     let Parts { registry, dirs, assignments, .. } = parts;
     let failed = dirs.take_failed();
@@ -97,8 +103,8 @@ pub(crate) fn handle_failed_dirs(parts: &Parts) {
     for dir in failed.into_iter().map(|number| &dirs.opened()[number]) {
         registry.each_in(dir, |replica| {
             count += 1;
-            // Heartbeats tell the controller which dirs have failed. Replicas that the controller expects in
-            // another dir need their own report.
+            // Heartbeats tell the controller which directories have failed. A replica that the controller
+            // expects in another directory must be reported separately.
             if registry.assigned_dir(replica.id()).is_some_and(|assigned| Some(assigned) != dir.id()) {
                 assignments.assign(replica.id(), directory::LOST);
             }

@@ -11,7 +11,7 @@ use crate::{
     settings::{is_cordoned, log_config},
 };
 
-/// Maximum number of choices for replicas that do not exist yet. Further ones are not remembered.
+/// Maximum number of preferred directories that are remembered for replicas that do not exist yet.
 const MAX_PREFERRED: usize = 10_000;
 /// Maximum length of a directory name on Linux, in bytes.
 const MAX_NAME: usize = 255;
@@ -43,7 +43,7 @@ impl Hosting {
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             });
         };
-        // A move would copy only the empty log that stands in for a closed one.
+        // A closed log is represented by an empty placeholder, and a move would copy only that.
         if replica.is_offline() || replica.is_stuck() || replica.peek(|owned| owned.partition.must_refill()) {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
@@ -60,7 +60,7 @@ impl Hosting {
         let config = log_config(&replica.settings(), name.partition);
         let created = to.storage.create_future(name, replica.topic_id, config);
         let log = to.check(created).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
-        tracing::debug!("{name}: begins to move to log dir {path}");
+        tracing::debug!("{name}: starting to move to log dir {path}");
         moves.begin(&replica, FutureLog::new(Arc::clone(to), log));
         Ok(())
     }

@@ -1,4 +1,6 @@
-//! Creates replicas, with the logs that the start has found or with new logs.
+//! Creates replicas, either from the logs that were found at startup or with new logs.
+//!
+//! Logs that turn out not to belong on this broker are renamed to stray directories instead of being deleted.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -26,7 +28,7 @@ use crate::{
 };
 
 impl Hosting {
-    /// Creates a replica. `None` if its log is damaged or offline, or the disk fails.
+    /// Creates a replica. `None` if its log is corrupt or offline, or the disk fails.
     pub(super) fn create(
         &mut self,
         topic: &Topic,
@@ -48,7 +50,9 @@ impl Hosting {
             Some((dir, found)) => claim(&dir, found, topic)?.map(|found| (dir, found)),
             None => self.claim_future(&name, topic.id, assigned_dir),
         };
-        // A withdrawal hides the log's dir. At a start, a missing log may have been on a disk that is gone.
+        // For an ineligible replica, the metadata has a placeholder instead of the log's directory. That
+        // alone is no sign of a loss, except if the log is missing at startup, because it may have been on a
+        // disk that is gone.
         let is_explained = assigned_dir == directory::WITHDRAWN && (found.is_some() || !self.first);
         let (dir, Found { mut log, producers }) = match found {
             Some(found) => found,
@@ -91,10 +95,11 @@ impl Hosting {
         Some(replica)
     }
 
-    /// Salvages a closed log that is elected, and retires its replica. Returns false if the replica stays.
+    /// Salvages a closed log (one whose files contradict its checkpoint) that has been elected, and retires
+    /// its replica so that it is created again. Returns false if the replica stays.
     ///
-    /// The replica has withdrawn, so only an unclean election can have chosen it. That is the operator's
-    /// consent.
+    /// The replica has marked itself ineligible, so only an unclean election can have chosen it, which counts
+    /// as the operator's consent to losing records.
     pub(super) fn salvage_if_elected(&mut self, replica: &Replica, assigned: &Assigned) -> bool {
         let node = self.parts.registry.node;
         let is_elected = assigned.leader == node && assigned.directory_of(node) == Some(directory::WITHDRAWN);
@@ -114,7 +119,7 @@ impl Hosting {
         true
     }
 
-    /// Returns the loss of a replica's log. An empty log has one if it replaces a log that is gone.
+    /// Returns the loss of a replica's log. An empty log has one if it replaces a log that has disappeared.
     fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<Loss> {
         let was_missing = self.logs.missing.remove(name).is_some_and(|(dir, missing)| {
             dir.fail_on_error(dir.storage.forget_missing(name));
@@ -127,11 +132,11 @@ impl Hosting {
         let what = match log.loss() {
             Some(loss) => return Some(loss),
             None if was_missing => "its directory is gone, or was moved only in part",
-            None if !has_dir && log.log_end() == 0 => "its log was damaged, or in a log dir that is gone",
+            None if !has_dir && log.log_end() == 0 => "its log was corrupt, or in a log dir that is gone",
             None => return None,
         };
         tracing::error!(
-            "{name} has lost records: {what}. The replica fetches the records from another one if it can"
+            "{name} has lost records: {what}. The broker fetches them from another replica if it can"
         );
         Some(Loss::End)
     }
@@ -169,11 +174,12 @@ impl Hosting {
         }
     }
 
-    /// Chooses the log dir of a new log, and counts the log there. Call
+    /// Chooses the log directory of a new log, and counts the log there. Call
     /// [`forget_choice`](Self::forget_choice) if the log is not created.
     pub(super) fn choose_dir(&mut self, name: &TopicPartition, assigned_dir: Uuid) -> Option<Arc<Dir>> {
         if self.unremoved.iter().any(|(replica, _)| replica.name == *name) {
-            // The next start could take the old log for the new one.
+            // The previous log with this name is not removed yet, and the next startup could mistake it for
+            // the new one.
             return None;
         }
         let config = self.parts.registry.config();
@@ -203,7 +209,7 @@ impl Hosting {
         }
         let (dir, log) = self.logs.futures.remove(name)?;
         tracing::warn!(
-            "{name}: its log is gone, so the copy in log dir {} replaces it",
+            "{name}: its log is missing, so the future log in log dir {} replaces it",
             dir.path().display()
         );
         dir.check(dir.storage.promote(&log))?;
@@ -232,9 +238,11 @@ impl Hosting {
         None
     }
 
-    /// Keeps one log of each partition. A dir that returns from a failure can have an old log of a partition
-    /// that this broker has got again meanwhile. The controller knows the dir of the new one, unless this
-    /// broker has stopped before it could tell. Then the log with the later records stays.
+    /// Keeps one log of each partition, and turns the others into stray directories.
+    ///
+    /// A directory that is back after a failure can have an old log of a partition that has since been
+    /// assigned to this broker again. The controller knows the directory of the new log, unless this broker
+    /// stopped before it could report it. In that case, the log with the later records is kept.
     pub(super) fn put_duplicates_aside(&mut self, image: &Image) {
         let node = self.parts.registry.node;
         let is_assigned = |(dir, found): &(Arc<Dir>, Found)| {
@@ -259,12 +267,12 @@ impl Hosting {
         self.logs.damaged.retain(|name| !self.logs.found.get(name).is_some_and(is_assigned));
     }
 
-    /// Puts aside the logs that have no replica in the first image. Their topics were deleted, or moved to
-    /// other brokers, while this broker was down. A future log stays if the log that it copies may be in an
-    /// offline dir.
+    /// Turns the logs that have no replica in the first image into stray directories. Their topics were
+    /// deleted, or moved to other brokers, while this broker was down. A future log stays if the log that it
+    /// copies may be in an offline directory.
     pub(super) fn put_strays_aside(&mut self) {
         for (_, (dir, found)) in std::mem::take(&mut self.logs.found) {
-            put_aside(&dir, found.log, "the cluster does not place this partition on this broker");
+            put_aside(&dir, found.log, "this partition is not assigned to this broker");
         }
         let image = self.parts.registry.image();
         let node = self.parts.registry.node;
@@ -279,15 +287,15 @@ impl Hosting {
             if assigned.is_some_and(|assigned| assigned.is_replica(node)) {
                 self.logs.futures.insert(name, (dir, log));
             } else {
-                let why = "it is a copy, and the cluster does not place its partition on this broker";
+                let why = "it is a future log, and its partition is not assigned to this broker";
                 put_aside(&dir, log, why);
             }
         }
     }
 }
 
-/// Uses a found log for a topic. `Some(None)` if the log belongs to another topic and was put aside. `None`
-/// if the disk failed.
+/// Checks that a log that was found on disk belongs to `topic`. Returns `Some(None)` if it belongs to another
+/// topic and was turned into a stray directory, and `None` if the disk failed.
 fn claim(dir: &Dir, mut found: Found, topic: &Topic) -> Option<Option<Found>> {
     let name = found.log.partition().clone();
     let id = found.log.topic_id();
@@ -296,21 +304,22 @@ fn claim(dir: &Dir, mut found: Found, topic: &Topic) -> Option<Option<Found>> {
         dir.check(found.log.adopt(topic.id))?;
     } else if id != topic.id {
         // A topic of the same name was deleted while this broker was down.
-        let why = format!("it is of topic id {id}, and the topic of this name has the id {}", topic.id);
+        let why = format!("it has the topic id {id}, but the topic of this name has the id {}", topic.id);
         put_aside(dir, found.log, &why);
         return Some(None);
     }
     Some(Some(found))
 }
 
-/// Renames the directory of a log that does not belong here. It may have the only copy of the data, so only
-/// an operator deletes it.
+/// Renames a log that does not belong here to a stray directory. It may have the only copy of the data, so
+/// deleting it is left to an operator.
 pub(super) fn put_aside(dir: &Dir, log: Log, why: &str) {
     let from = log.reader().path();
     if let Some(to) = dir.check(dir.storage.stray_log(log)) {
         tracing::warn!(
-            "{} is a stray: {why}. It is kept as {}: delete that directory if its data is not needed; to get it \
-             back, stop the broker, give the directory its old name and start with the right metadata",
+            "{} is a stray log: {why}. It was renamed to {}. Delete that directory if its data is not \
+             needed. To restore it, stop the broker, give the directory its old name, and start with the \
+             right metadata",
             from.display(),
             to.display()
         );

@@ -1,4 +1,4 @@
-//! Lets elected replicas lead, at once or after a comparison with the bucket.
+//! Makes elected replicas leaders, either at once or after they have compared their logs with remote storage.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Hosting {
         }
     }
 
-    /// Lets a held replica lead, unless its election is over or its disk hangs.
+    /// Lets a pending leader serve clients, unless its leader epoch has ended or its disk hangs.
     pub(crate) fn release(&mut self, held: &Held) {
         let Held { replica, leader_epoch, .. } = held;
         let image = self.parts.registry.image();

@@ -15,9 +15,10 @@ use crate::{
     settings::log_config,
 };
 
-/// Minimum number of new partitions. Threads cost more than they gain for fewer.
+/// Minimum number of new partitions for parallel creation. For fewer, the threads cost more than they save.
 const MANY: usize = 64;
-/// Maximum number of threads. Directories in one log dir are created one after the other by the file system.
+/// Maximum number of threads. It is small, because the file system serializes the creation of subdirectories
+/// within one log directory.
 const THREADS: usize = 4;
 
 /// A log to create.
@@ -27,8 +28,9 @@ struct Planned {
 }
 
 impl Hosting {
-    /// Creates the logs of the topic's new partitions if there are many. `create` finds them afterwards. It
-    /// creates the logs that failed here again, and handles the error.
+    /// Creates the logs of the topic's new partitions in parallel if there are many, and leaves them for
+    /// `create` to pick up. Errors are ignored here, because `create` tries the missing logs again and
+    /// handles the error.
     pub(super) fn create_many(
         &mut self,
         topic: &Topic,
@@ -63,7 +65,7 @@ impl Hosting {
         let is_new = |number, assigned: &Assigned| {
             assigned.is_replica(node) && hosted.is_none_or(|topic| topic.partition(number).is_none())
         };
-        // With an offline dir, `create` decides for each partition whether its log may be there.
+        // If a directory is offline, `create` must decide for each partition whether its log may be there.
         if self.parts.dirs.failed() > 0 || topic.iter().filter(|(n, new)| is_new(*n, new)).count() < MANY {
             return Vec::new();
         }

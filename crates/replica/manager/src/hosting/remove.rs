@@ -1,4 +1,7 @@
-//! Removes the replicas that the image no longer places on this broker. Only evidence deletes their logs.
+//! Removes the replicas that the image no longer places on this broker.
+//!
+//! A log is deleted only if the image shows that its topic was deleted or its partition was reassigned.
+//! Otherwise the metadata may have been rolled back, so the log is kept as a stray directory.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ fn dispose(why: Removal, dir: &Dir, log: Log) {
     if why.deletes_log() {
         dir.remove(log);
     } else {
-        put_aside(dir, log, "the metadata lacks this replica, but shows no deletion or move");
+        put_aside(dir, log, "the metadata lacks this replica, but shows no deletion or reassignment");
     }
 }
 
@@ -44,8 +47,8 @@ impl Hosting {
         if removed.is_empty() {
             return;
         }
-        // The registry changes first. Requests that wait for a removed replica look it up again, and must not
-        // find it.
+        // The registry changes first, because requests that wait for a removed replica look it up again, and
+        // must not find it.
         registry.replace(remaining);
         for (replica, why) in removed {
             self.remove(&replica, why);
@@ -53,7 +56,8 @@ impl Hosting {
         }
     }
 
-    /// Ends a replica, and deletes its log or keeps it as a stray. Does so later if its disk hangs.
+    /// Shuts a replica down, and deletes its log or keeps it as a stray directory. If its disk hangs, this is
+    /// postponed.
     pub(super) fn remove(&mut self, replica: &Arc<Replica>, why: Removal) {
         let copy_hangs =
             || replica.with(|owned| owned.future.as_ref().is_some_and(|future| future.dir.hangs()));

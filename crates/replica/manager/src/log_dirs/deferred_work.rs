@@ -13,7 +13,8 @@ use ottla_service::Alarm;
 use ottla_types::{Millis, TopicPartitionId};
 use parking_lot::Mutex;
 
-/// A replica as its log dir sees it. The trait keeps log dirs independent of the replicas that they hold.
+/// A replica as its log directory sees it. The trait keeps log directories independent of the replicas that
+/// they hold.
 pub(crate) trait SyncTarget: Send + Sync {
     /// Syncs the log, as planned.
     fn sync(&self);
@@ -23,7 +24,7 @@ pub(crate) trait SyncTarget: Send + Sync {
 pub(crate) struct Agenda<T: ?Sized> {
     alarm: Arc<Alarm>,
     syncs: Mutex<BTreeMap<(Millis, TopicPartitionId), Weak<T>>>,
-    /// Bytes appended since the last checkpoint. A start after a crash verifies them, even if they are
+    /// Bytes appended since the last checkpoint. Recovery after a crash must verify them, even if they are
     /// synced.
     unchecked: AtomicU64,
     checkpoint_bytes: u64,
@@ -48,7 +49,7 @@ impl<T: ?Sized> Agenda<T> {
         self.unchecked.load(Ordering::Relaxed) >= self.checkpoint_bytes
     }
 
-    /// Notes that a checkpoint begins.
+    /// Records that a checkpoint begins.
     pub(crate) fn begin_checkpoint(&self) {
         self.unchecked.store(0, Ordering::Relaxed);
     }
@@ -81,17 +82,17 @@ impl<T: ?Sized> Agenda<T> {
     }
 }
 
-/// Tells whether the store of a log dir may lack the loss of a replica.
+/// A flag that is set while the store of a log directory may lack the current loss state of a replica.
 #[derive(Default)]
 pub(crate) struct Unstored(AtomicBool);
 
 impl Unstored {
-    /// Plans a retry unless the fact `is_stored`.
+    /// Schedules a retry unless `is_stored` is true.
     pub(crate) fn note(&self, is_stored: bool) {
         self.0.fetch_or(!is_stored, Ordering::AcqRel);
     }
 
-    /// Returns true if a retry is planned, and clears the plan.
+    /// Returns true if a retry is scheduled, and clears the flag.
     pub(crate) fn take(&self) -> bool {
         self.0.swap(false, Ordering::AcqRel)
     }

@@ -1,7 +1,8 @@
-//! Log dirs: which of them work, and which one gets a new replica.
+//! Tracks which log directories are online, and chooses the directory for a new replica.
 //!
-//! A dir that fails takes only its own replicas out of service. The broker continues to run while one dir
-//! works. A replica whose log may be in an offline dir is not recreated elsewhere (KIP-112, KIP-858).
+//! A directory that fails takes only its own replicas out of service, and the broker continues to run as long
+//! as one directory works. A replica whose log may be in an offline directory is not recreated elsewhere
+//! (KIP-112, KIP-858).
 
 use std::{
     collections::BTreeSet,
@@ -32,7 +33,7 @@ use super::{
 };
 use crate::{ReplicaOptions, producer_state::ProducerMemory, settings::is_cordoned};
 
-/// A log dir with its threads.
+/// A log directory with its threads.
 pub(crate) struct Dir {
     /// Position among the opened log dirs.
     pub(crate) number: usize,
@@ -44,7 +45,7 @@ pub(crate) struct Dir {
     pub(crate) activity: Activity,
     pub(crate) threads: Threads,
     pub(crate) counts: Counts,
-    /// All dirs share this memory.
+    /// The memory budget for producer state, which all directories share.
     pub(crate) producer_memory: ProducerMemory,
     pub(crate) refills: refill_requests::Requests,
     pub(crate) unstored: Unstored,
@@ -55,7 +56,7 @@ pub(crate) struct Dir {
     health: Arc<Health>,
 }
 
-/// Threads that wait for the disk of one dir, and so must not serve other dirs.
+/// The threads of one directory. They block on its disk, so they must not serve other directories.
 #[derive(Default)]
 pub(crate) struct Threads {
     pub(crate) upkeep: Worker,
@@ -73,19 +74,19 @@ impl Threads {
     }
 }
 
-/// Numbers about the scrub and repairs. See [`DirStatus`](crate::DirStatus).
+/// Metrics of scrubbing and repairs. See [`DirStatus`](crate::DirStatus).
 #[derive(Default)]
 pub(crate) struct Counts {
     pub(crate) scrubbed: Counter,
     pub(crate) passes: Counter,
-    /// Bits of an `f64`.
+    /// The progress of the current scrub pass from 0 to 1, as the bits of an `f64`.
     pub(crate) progress: AtomicU64,
     pub(crate) found: Counter,
     pub(crate) repaired: Counter,
     pub(crate) damaged: AtomicUsize,
 }
 
-/// State of a dir that its sync thread shares.
+/// The state of a directory that is shared with its sync thread.
 struct Health {
     offline: AtomicBool,
     /// True once the failure was reported by [`Dirs::take_failed`].
@@ -97,7 +98,7 @@ struct Health {
 }
 
 impl Dir {
-    /// Starts the dir's sync thread. `alarm` wakes the watchdog when the dir fails.
+    /// Starts the directory's sync thread. `alarm` wakes the watchdog when the directory fails.
     pub(crate) fn open(
         number: usize,
         storage: LogDir,
@@ -162,7 +163,7 @@ impl Dir {
         Some(number)
     }
 
-    /// Asks the scrub's thread to look at a segment whose read has failed.
+    /// Asks the scrubber thread to verify a segment whose read has failed.
     pub(crate) fn suspect(&self, id: TopicPartitionId, segment: Offset) {
         if self.suspects.lock().insert((id, segment)) {
             self.threads.scrub.alarm.ring();
@@ -178,13 +179,14 @@ impl Dir {
         std::mem::take(&mut self.suspects.lock())
     }
 
-    /// Notes that the loss of a replica has changed. The registry must have the replica.
+    /// Tells the scrubber thread that the loss state of a replica has changed. The replica must already be in
+    /// the registry.
     pub(crate) fn loss_changed(&self, id: TopicPartitionId) {
         self.refills.changed.lock().insert(id);
         self.threads.scrub.alarm.ring();
     }
 
-    /// Notes that the dir has a new [`OldLog`](ottla_storage::OldLog).
+    /// Records that the directory has a new [`OldLog`](ottla_storage::OldLog).
     pub(crate) fn old_log_added(&self) {
         self.refills.is_listed.store(false, Ordering::Release);
     }
@@ -197,18 +199,18 @@ impl Dir {
         &self.health.space
     }
 
-    /// Takes the dir offline: nothing more is written to it, and no append in it is acknowledged. A dir stays
-    /// online if its disk is full, if a segment is damaged, or if the process is out of file descriptors.
+    /// Takes the directory offline: nothing more is written to it, and no append in it is acknowledged. It
+    /// stays online, however, if the error is a full disk, a corrupt segment, or a lack of file descriptors.
     pub(crate) fn fail(&self, fault: &Fault) {
         self.health.fail(fault);
     }
 
-    /// Takes the dir offline, even for a fault that [`fail`](Self::fail) would tolerate.
+    /// Takes the directory offline, even for an error that [`fail`](Self::fail) would tolerate.
     pub(crate) fn go_offline(&self, fault: &Fault) {
         self.health.go_offline(fault);
     }
 
-    /// Returns the value of a disk operation. On an error, the dir [fails](Self::fail).
+    /// Returns the value of a disk operation. On an error, the directory [fails](Self::fail).
     #[must_use]
     pub(crate) fn check<T>(&self, result: Result<T, Fault>) -> Option<T> {
         result.inspect_err(|fault| self.fail(fault)).ok()
@@ -219,7 +221,8 @@ impl Dir {
         let _ = self.check(result);
     }
 
-    /// Creates a log. On an error, the dir [fails](Self::fail), unless a file has the log's name.
+    /// Creates a log. On an error, the directory [fails](Self::fail), unless the cause is an existing file
+    /// with the log's name.
     pub(crate) fn create(
         &self,
         name: &TopicPartition,
@@ -286,9 +289,9 @@ fn log_out_of_descriptors(fault: &Fault) {
 /// The log dirs of this broker.
 pub(crate) struct Dirs {
     opened: Vec<Arc<Dir>>,
-    /// Paths of dirs that could not be opened at the start.
+    /// Paths of the directories that could not be opened at startup.
     unopened: Vec<PathBuf>,
-    /// Number of offline dirs. Published once their replicas are out of service.
+    /// Number of offline directories. Published once their replicas are out of service.
     failures: watch::Sender<usize>,
 }
 
@@ -297,7 +300,7 @@ impl Dirs {
         Self { opened, failures: watch::Sender::new(unopened.len()), unopened }
     }
 
-    /// Returns the dirs that could be opened, also those that failed since.
+    /// Returns the directories that could be opened, including those that have failed since.
     pub(crate) fn opened(&self) -> &[Arc<Dir>] {
         &self.opened
     }
@@ -306,8 +309,9 @@ impl Dirs {
         self.opened.iter().filter(|dir| !dir.is_offline())
     }
 
-    /// Waits until each disk has answered a probe, or hangs. The caller can then use the dirs that do not
-    /// hang. With one dir, there is no other one to protect.
+    /// Waits until each disk has either completed a probe or is found to hang, so that the caller can safely
+    /// use the directories that do not hang. With a single directory this is skipped, because there is no
+    /// other one to protect.
     pub(crate) fn wait_for_probes(&self) {
         if self.opened.len() > 1 {
             let probes: Vec<_> = self.online().filter_map(|dir| Some((dir, dir.probe()?))).collect();
@@ -318,24 +322,24 @@ impl Dirs {
         }
     }
 
-    /// Returns the `directory.id` of every opened dir that `wanted` picks.
+    /// Returns the `directory.id` of every opened directory for which `wanted` returns true.
     pub(crate) fn ids(&self, wanted: impl Fn(&Dir) -> bool) -> Vec<Uuid> {
         self.opened.iter().filter(|dir| wanted(dir)).filter_map(|dir| dir.id()).collect()
     }
 
-    /// Returns the number of offline dirs.
+    /// Returns the number of offline directories.
     pub(crate) fn failed(&self) -> usize {
         self.unopened.len() + self.opened.len() - self.online().count()
     }
 
-    /// Returns the numbers of the dirs that failed since the last call.
+    /// Returns the numbers of the directories that have failed since the last call.
     pub(crate) fn take_failed(&self) -> Vec<usize> {
         let failed = self.opened.iter().filter(|dir| dir.is_offline());
         let new = failed.filter(|dir| !dir.health.reported.swap(true, Ordering::AcqRel));
         new.map(|dir| dir.number).collect()
     }
 
-    /// Publishes the number of offline dirs, once their replicas are out of service.
+    /// Publishes the number of offline directories, once their replicas are out of service.
     pub(crate) fn publish_failures(&self) {
         self.failures.send_replace(self.failed());
     }
@@ -344,10 +348,10 @@ impl Dirs {
         self.failures.subscribe()
     }
 
-    /// Finds a dir by its path.
+    /// Finds a log directory by its path.
     ///
     /// # Errors
-    /// `LOG_DIR_NOT_FOUND`; `KAFKA_STORAGE_ERROR` if the dir is offline.
+    /// `LOG_DIR_NOT_FOUND`; `KAFKA_STORAGE_ERROR` if the directory is offline or hangs.
     pub(crate) fn at(&self, path: &Path) -> Result<&Arc<Dir>, ErrorCode> {
         // Compared as text, because Kafka accepts no other spelling of the same path.
         let same = |dir: &Path| dir.as_os_str() == path.as_os_str();
@@ -358,9 +362,10 @@ impl Dirs {
         }
     }
 
-    /// Chooses the dir for a replica without a log. Takes the dir that the controller has assigned, else
-    /// `preferred`, else the dir with the fewest logs by `counts`. Cordoned dirs come last, and full ones
-    /// before them. `None` if the log may be in an offline dir, or if the chosen dir hangs.
+    /// Chooses the directory for a replica without a log: the one that the controller has assigned, otherwise
+    /// `preferred`, otherwise the one with the fewest logs according to `counts`. In that last case, a full
+    /// directory is only a fallback, and a cordoned one ranks even lower. `None` if the log may be in an
+    /// offline directory, or if the chosen directory hangs.
     pub(crate) fn choose(
         &self,
         config: &BrokerConfig,

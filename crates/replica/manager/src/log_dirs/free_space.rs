@@ -1,22 +1,22 @@
-//! The free space of a log dir at its last check, and the appends that the dir accepts as a result.
+//! Tracks the free space of a log directory, and which appends the directory still accepts as its disk fills.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-/// Appends that a log dir accepts.
+/// The appends that a log directory accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Accepts {
     All,
-    /// Appends of coordinators and followers. So consumers can commit offsets, and replicas stay in sync for
-    /// longer.
+    /// Only appends by coordinators and followers, so that consumers can still commit offsets and replicas
+    /// stay in sync for longer.
     Needed,
     Nothing,
 }
 
-/// Free space of a log dir.
+/// Free space of a log directory.
 pub(crate) struct DiskSpace {
     accepts: AtomicU8,
-    /// True while the store's reserve is filled.
+    /// True while the disk space that is reserved for the RocksDB store is allocated.
     pub(crate) reserved: AtomicBool,
     /// True if the disk lacked inodes when it was last found full.
     pub(crate) lacked_inodes: AtomicBool,
@@ -32,20 +32,21 @@ impl Default for DiskSpace {
 }
 
 impl DiskSpace {
-    /// True if the log dir accepts an append. `needed` is true for appends of coordinators and followers.
+    /// True if the log directory accepts an append. `needed` is true for appends by coordinators and
+    /// followers.
     pub(crate) fn accepts(&self, needed: bool) -> bool {
         let most = if needed { Accepts::Needed } else { Accepts::All };
         self.accepts.load(Ordering::Relaxed) <= most as u8
     }
 
     /// Returns the size of the volume and its free space at the last check, in bytes. `None` before the first
-    /// one.
+    /// check.
     pub(crate) fn measured(&self) -> Option<(u64, u64)> {
         let [total, free] = self.measured.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
         (total > 0).then_some((total, free))
     }
 
-    /// Notes that a write failed because the disk is full.
+    /// Records that a write failed because the disk is full.
     pub(crate) fn write_failed(&self) {
         self.accepts.fetch_max(Accepts::Needed as u8, Ordering::Relaxed);
     }

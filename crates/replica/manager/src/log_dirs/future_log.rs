@@ -1,4 +1,5 @@
-//! Future logs (KIP-113): copies that will replace a partition's log in another log dir.
+//! Future logs (KIP-113). While a replica moves to another log directory, its log is copied to a future log
+//! there, which replaces the original once it has caught up.
 
 use std::{
     path::PathBuf,
@@ -17,13 +18,14 @@ use parking_lot::Mutex;
 use super::Dir;
 use crate::producer_state::{self, ABORTED_STEP};
 
-/// Maximum number of bytes to copy at a time. A truncation of the partition waits for one such copy.
+/// Maximum number of bytes to copy at a time. A truncation of the partition has to wait for the chunk that is
+/// being copied.
 pub(crate) const CHUNK: usize = 1 << 20;
 
 /// Value of [`FutureLog::truncate_at`] if no truncation is pending.
 const NONE: Offset = Offset::MAX;
 
-/// A copy of a log in another dir.
+/// The copy of a log in the destination directory of a move.
 pub(crate) struct FutureLog {
     pub(crate) dir: Arc<Dir>,
     pub(crate) reader: Arc<LogReader>,
@@ -31,13 +33,13 @@ pub(crate) struct FutureLog {
     log: Mutex<Option<Log>>,
     /// Offset to which the copy must still be truncated, because the first attempt failed.
     truncate_at: AtomicI64,
-    /// True once the controller was asked to assign the new dir.
+    /// True once the controller was asked to assign the replica to the new directory.
     pub(crate) asked: AtomicBool,
-    /// True once the controller has assigned the new dir.
+    /// True once the controller has assigned the replica to the new directory.
     pub(crate) assigned: AtomicBool,
 }
 
-/// The cause of a failed copy: the log or its copy.
+/// A failed copy, classified by the side that failed: reading the original or writing the future log.
 pub(crate) enum CopyError {
     Read(ReadError),
     Write(Fault),
@@ -84,18 +86,20 @@ impl FutureLog {
         Ok(())
     }
 
-    /// Takes the copy's log out. Later calls of [`copy`](Self::copy) copy nothing.
+    /// Takes ownership of the future log. Later calls to [`copy`](Self::copy) copy nothing.
     pub(crate) fn take(&self) -> Option<Log> {
         self.log.lock().take()
     }
 
-    /// Completes the copy and gives it the name of the log `old`, which is in the dir `from`. Returns the new
-    /// log. The caller holds the partition's lock, so `old` does not change.
+    /// Completes the copy and swaps it in for the log `old`, which is in the directory `from`. Returns the
+    /// new log and, if it could be renamed, the path of the old one. The caller holds the partition's lock,
+    /// so `old` does not change.
     ///
-    /// The old log is put aside first, then the copy gets its name. Each step is durable. After a crash
-    /// between these steps, only the copy is left, and the next start uses it as the log (KIP-858).
+    /// The old log is renamed first, and then the copy takes its name. Both renames are durable. After a
+    /// crash between them, only the copy is left, and the broker uses it as the log at the next startup
+    /// (KIP-858).
     ///
-    /// `None` if the move must be repeated. Then `old` is unchanged.
+    /// Returns `None` if the swap must be retried, in which case `old` is unchanged.
     pub(crate) fn replace(
         &self,
         old: &Log,
@@ -112,12 +116,13 @@ impl FutureLog {
             }
             return None;
         }
-        // The copy's log start must survive a power cut before the old log goes.
+        // The log start offset of the copy must be durable before the old log is removed.
         self.dir.check(self.dir.storage.sync_store())?;
-        // If the old dir fails now, the log is complete in the new one.
+        // If the old directory fails now, the move can continue, because the copy is complete.
         let aside = from.check(from.storage.put_aside(old));
         if aside.is_none() && !from.is_offline() {
-            // The disk is full, or file descriptors ran out. With two logs of a partition, no start succeeds.
+            // The disk is full, or file descriptors ran out. Promoting the copy anyway would leave two logs
+            // for the partition at the next startup.
             return None;
         }
         if self.dir.check(self.dir.storage.promote(log)).is_none() {
@@ -146,11 +151,11 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
             }
         }
     }
-    // A batch may begin before the log start. In a compacted log, the first batch may also begin after the
-    // log start.
+    // A batch may begin before the log start offset. In a compacted log, the first batch may also begin after
+    // it.
     let first = batches.first().map_or(from, |batch| batch.header.base_offset.min(from));
-    // The next records were deleted before they were copied. Or this is the first copy, and the log does not
-    // start at 0.
+    // The copy must restart at `first` if the next records were deleted before they were copied, or if this
+    // is the first chunk and the log does not start at 0.
     let behind = log.log_end() < start || (log.log_start() == log.log_end() && log.log_end() != first);
     if behind {
         log.truncate_fully_and_start_at(first).map_err(CopyError::Write)?;
@@ -162,7 +167,8 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
     Ok(bytes)
 }
 
-/// Copies the remaining batches of `old`, its leader epochs, loss, high watermark and producers.
+/// Copies the remaining batches of `old`, along with its leader epochs, data loss flag, high watermark and
+/// producer state.
 fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyError> {
     let source = old.reader();
     while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
@@ -196,10 +202,11 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     log.flush().map(drop).map_err(CopyError::Write)
 }
 
-/// Truncates a copy from before a restart to the part that equals the log.
+/// Truncates a future log that was found at startup to the prefix that it shares with the original.
 pub(crate) fn truncate_to_match(copy: &mut Log, log: &Log) -> Result<(), Fault> {
     if log.reader().cleaned_to().is_some() {
-        // The log may have been cleaned while the copy's dir was offline. Deleted keys must not return.
+        // The log may have been compacted while the directory of the copy was offline. The copy could then
+        // bring back keys whose tombstones are gone.
         return copy.truncate_fully_and_start_at(log.log_start());
     }
     let end = copy.log_end().min(log.log_end());
@@ -254,7 +261,7 @@ mod tests {
         let copied = |future: &FutureLog, log: &Log| future.copy(&log.reader(), CHUNK).is_ok();
         assert!(copied(&future, &log));
         assert_eq!(future.reader.log_end(), 3);
-        // The log gets other records at the same offsets. The truncation of the copy has failed.
+        // The log now has different records at the same offsets, and truncating the copy has failed.
         log.truncate_to(1).expect("truncated");
         (0..2).for_each(|_| append(&mut log, 1));
         future.truncate_at.fetch_min(1, Ordering::AcqRel);
@@ -272,7 +279,7 @@ mod tests {
         let copy = there.storage.create_future(&name, TopicId::METADATA, Arc::default()).expect("created");
         (0..2).for_each(|_| append(&mut log, 0));
         log.advance_log_start(1, b"").expect("moved");
-        // The last step then does nothing, as after a power cut just before it.
+        // Promoting the copy early makes the last step a no-op, as if power had failed just before it.
         there.storage.promote(&copy).expect("renamed");
         let before = there.storage.store().syncs();
         let partition =

@@ -1,4 +1,9 @@
-//! Notices disks that do not answer (docs/adr/0027).
+//! Detects disks that stall or hang (docs/adr/0027).
+//!
+//! A call to a hung disk does not return, so the caller cannot report the problem itself. Instead, callers
+//! count their running writes and syncs in an [`Activity`], and the watchdog thread polls it to estimate the
+//! age of the oldest one. Reads can be slow on a healthy disk, so they only mark the disk as in use. While it
+//! is in use, the watchdog also has a small probe written and synced at intervals, and times that.
 
 use std::{
     sync::{
@@ -13,45 +18,49 @@ use parking_lot::{Condvar, Mutex};
 
 use super::slow_calls::{DiskCall, SlowCalls};
 
-/// Age in ms of a write from which its disk stalls.
+/// A disk counts as stalled once a write has been running for this many milliseconds.
 const STALL_MS: i64 = 1_000;
 
 /// Time in ms between two probes of a disk that is in use.
 const PROBE_MS: i64 = 2_000;
 
-/// Time between two checks whether the wait for a probe must end.
+/// Interval at which a thread that waits for a probe checks whether it should stop waiting.
 const WAIT: Duration = Duration::from_millis(50);
 
-/// State of the disk of a log dir, from best to worst.
+/// State of the disk of a log directory, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
-    /// Operations end in time.
+    /// Operations complete in time.
     Answers,
-    /// A write takes over a second. Work for many partitions skips those that are locked.
+    /// A write has been running for over a second. Jobs that visit many partitions skip the locked ones.
     Stalls,
-    /// The disk has hung, and answers again. The replicas have not applied the missed metadata yet.
+    /// The disk responds again after a hang, but its replicas have not yet applied the metadata changes that
+    /// they missed.
     Returns,
-    /// An operation takes longer than `ottla.log.dir.hang.timeout.ms`. New reads fail at once.
+    /// An operation has been running for longer than `ottla.log.dir.hang.timeout.ms`. New reads fail
+    /// immediately.
     Hangs,
 }
 
-/// Operations on the disk of one log dir.
+/// Tracks the running operations on the disk of one log directory.
 #[derive(Default)]
 pub(crate) struct Activity {
     state: AtomicU8,
-    /// Numbers of running operations. New ones count in the element `turn`.
+    /// Running operations, counted in two generations. New ones count in the element at index `turn`. The
+    /// watchdog switches `turn` whenever the other element is 0, so the time since the last switch
+    /// approximates the age of the oldest operation.
     running: [AtomicUsize; 2],
     turn: AtomicUsize,
     /// True if an operation has begun since the last probe.
     is_used: AtomicBool,
-    /// True while the disk hangs, and producers gain something from an error.
+    /// True while the disk hangs and an error would help producers, because they can write elsewhere.
     pub(crate) fails_producers: AtomicBool,
     probes: Mutex<Probes>,
     probed: Condvar,
     pub(crate) slow: Arc<SlowCalls>,
 }
 
-/// Numbers of the last probe that was requested, and of the last one that has ended.
+/// Sequence numbers of the last probe that was requested and of the last one that completed.
 #[derive(Clone, Copy, Default)]
 struct Probes {
     asked: u64,
@@ -68,7 +77,7 @@ impl Activity {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Runs a short change that a client or a leader waits for. Its age tells whether the disk stalls.
+    /// Runs a short write that a client or a leader waits for. If it takes long, the disk counts as stalled.
     pub(crate) fn run<R>(&self, work: impl FnOnce() -> R) -> R {
         self.awaited(DiskCall::Write, || on_disk(work))
     }
@@ -87,8 +96,8 @@ impl Activity {
         result
     }
 
-    /// Runs a read that may take long on a healthy disk, too. Only the probe then tells whether the disk
-    /// hangs.
+    /// Runs a read, which may take long even on a healthy disk. Its duration is therefore no sign of a hang,
+    /// and only the probe can detect one.
     pub(crate) fn scan<R>(&self, work: impl FnOnce() -> R) -> R {
         self.note_use();
         self.slow.measure(DiskCall::Read, || on_disk(work))
@@ -100,12 +109,12 @@ impl Activity {
         block_in_place(work)
     }
 
-    /// Lets the watchdog probe the disk.
+    /// Marks the disk as in use, so that the watchdog probes it.
     pub(crate) fn note_use(&self) {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
-    /// Requests a probe, and returns its number.
+    /// Requests a probe and returns its sequence number.
     pub(crate) fn ask_for_probe(&self) -> u64 {
         let mut probes = self.probes.lock();
         probes.asked += 1;
@@ -122,7 +131,7 @@ impl Activity {
         }
     }
 
-    /// Waits for the end of a probe, or until `gives_up` returns true.
+    /// Waits until the probe with this sequence number has completed, or until `gives_up` returns true.
     pub(crate) fn wait_for_probe(&self, number: u64, gives_up: impl Fn() -> bool) {
         let mut probes = self.probes.lock();
         while probes.done < number && !gives_up() {
@@ -131,20 +140,21 @@ impl Activity {
     }
 }
 
-/// The watchdog's knowledge of one disk. Times are in ms.
+/// The watchdog's estimates of how long the operations on one disk have been running, in milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Ages {
-    /// Lowest possible age of the oldest operation.
+    /// Lower bound for the age of the oldest running operation.
     operation: i64,
     /// Time for which a probe has been running.
     probe: i64,
-    /// Number of the last probe that had ended at the previous look.
+    /// Sequence number of the last probe that had completed at the previous check.
     probed: u64,
     since_probe: i64,
 }
 
 impl Ages {
-    /// Looks at the disk, `passed` after the previous look. Returns true if a new probe is due.
+    /// Updates the estimates, `passed` milliseconds after the previous check. Returns true if a new probe is
+    /// due.
     pub(crate) fn update(&mut self, activity: &Activity, passed: i64) -> bool {
         let older = activity.turn.load(Ordering::Relaxed) ^ 1;
         if activity.running[older].load(Ordering::Relaxed) == 0 {
@@ -165,7 +175,7 @@ impl Ages {
         is_due
     }
 
-    /// True if the disk was in use lately.
+    /// True if the disk was used recently.
     pub(crate) fn is_busy(&self) -> bool {
         self.since_probe <= PROBE_MS || self.operation.max(self.probe) > 0
     }
@@ -187,7 +197,7 @@ impl Ages {
 mod tests {
     use super::{DiskState::*, *};
 
-    /// Returns the states after some seconds.
+    /// Returns the state of the disk after each of the next `seconds` seconds.
     fn states(ages: &mut Ages, activity: &Activity, seconds: usize) -> Vec<DiskState> {
         let look = |_| {
             ages.update(activity, 1_000);

@@ -1,4 +1,4 @@
-//! Counts the disk calls of a log dir that take long, for the metrics and the log.
+//! Counts the slow disk calls of a log directory, for metrics and warnings.
 
 use std::{path::Path, time::Duration};
 
@@ -7,15 +7,15 @@ use ottla_types::{Millis, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Duration from which a call counts as slow.
+/// A call that takes at least this long counts as slow.
 const SLOW: Duration = Duration::from_millis(100);
-/// Duration from which a call is logged, too.
+/// A call that takes at least this long also causes a warning.
 const LOGGED: Duration = Duration::from_secs(1);
 
 /// Kind of a call to a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskCall {
-    /// A read of records or indexes, with the opening of their files.
+    /// A read of records or indexes, including the time to open their files.
     Read,
     /// An append or another change of a log.
     Write,
@@ -26,7 +26,7 @@ pub enum DiskCall {
 }
 
 impl DiskCall {
-    /// All kinds, in the order of their numbers.
+    /// All kinds, in the order of their discriminants.
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Sync, Self::Create];
 
     /// Returns the name for metrics and the log.
@@ -36,12 +36,12 @@ impl DiskCall {
     }
 }
 
-/// The slow calls of one log dir.
+/// Statistics about the slow calls of one log directory.
 #[derive(Default)]
 pub(crate) struct SlowCalls {
     counts: [Counter; DiskCall::ALL.len()],
     millis: [Counter; DiskCall::ALL.len()],
-    /// The longest call since the watchdog's last look.
+    /// The longest call since the watchdog's last check.
     longest: Mutex<Option<(DiskCall, Duration)>>,
     warnings: WarnEachMinute,
 }
@@ -73,8 +73,8 @@ impl SlowCalls {
         (self.counts[call as usize].get(), Duration::from_millis(self.millis[call as usize].get()))
     }
 
-    /// Returns a warning about the longest call since the last look, at most once a minute. `paused` is the
-    /// time in which the process has lately stood still, which is no fault of the disk.
+    /// Returns a warning about the longest call since the last check, at most once a minute. `paused` is the
+    /// time for which the whole process was recently paused, which is not blamed on the disk.
     pub(crate) fn warning(&self, dir: &Path, paused: Duration, now: Millis) -> Option<String> {
         let (call, took) = self.longest.lock().take()?;
         (took.saturating_sub(paused) >= LOGGED && self.warnings.warns(now)).then(|| {

@@ -1,4 +1,4 @@
-//! Loads the logs of all dirs at the start, and rebuilds their producer state.
+//! Loads the logs of all log directories at startup, and rebuilds their producer state.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -20,40 +20,42 @@ use crate::{
     settings::log_config,
 };
 
-/// A log that the start has found, and its producers.
+/// A log that was loaded at startup, with its producer state.
 pub(crate) struct Found {
     pub(crate) log: Log,
     pub(crate) producers: ProducerTable,
 }
 
-/// The logs of all dirs, by partition.
+/// The logs of all directories, by partition.
 #[derive(Default)]
 pub(crate) struct Logs {
     pub(crate) found: HashMap<TopicPartition, (Arc<Dir>, Found)>,
-    /// Further logs of partitions in `found`. The first image decides which one stays.
+    /// Additional logs of partitions that are already in `found`. The first metadata image decides which log
+    /// is kept.
     pub(crate) duplicates: Vec<(Arc<Dir>, Found)>,
-    /// Future logs: copies that were to replace a log in another dir (KIP-113).
+    /// Future logs of unfinished moves between directories (KIP-113).
     pub(crate) futures: HashMap<TopicPartition, (Arc<Dir>, Log)>,
     /// Partitions whose logs cannot be opened.
     pub(crate) damaged: HashSet<TopicPartition>,
-    /// Logs that had records, and that no dir has any more.
+    /// Logs that used to have records, but no longer exist in any directory.
     pub(crate) missing: HashMap<TopicPartition, (Arc<Dir>, MissingLog)>,
 }
 
 impl Logs {
-    /// True if the partition has a log, also if it is damaged or a copy.
+    /// True if the partition has a log, even a corrupt one or only a future log.
     pub(crate) fn has(&self, name: &TopicPartition) -> bool {
         self.found.contains_key(name) || self.futures.contains_key(name) || self.damaged.contains(name)
     }
 
-    /// True if records are gone that were on disk.
+    /// True if any log has lost records that were on disk.
     pub(crate) fn has_loss(&self) -> bool {
         let mut logs = self.found.values().chain(&self.duplicates);
         !self.missing.is_empty() || logs.any(|(_, found)| found.log.loss().is_some())
     }
 }
 
-/// Loads all dirs. A dir that cannot be loaded goes offline. Returns the last fault if no dir can be loaded.
+/// Loads all directories, and takes those that cannot be loaded offline. Returns the last error if none can
+/// be loaded.
 pub(crate) fn load(
     storages: Vec<LogDir>,
     options: &ReplicaOptions,
@@ -76,7 +78,7 @@ pub(crate) fn load(
             if failed == count || fault.is_out_of_descriptors() {
                 return Err(fault);
             }
-            // The dir must not be in service without its logs, whatever the fault is.
+            // Whatever the error is, the directory must not stay in service without its logs.
             dir.go_offline(&fault);
             continue;
         }
@@ -89,7 +91,7 @@ pub(crate) fn load(
         for Found { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
             if logs.futures.contains_key(log.partition()) {
                 let path = log.reader().path();
-                tracing::warn!("A second copy of {} is removed: {}", log.partition(), path.display());
+                tracing::warn!("Removing a duplicate future log of {}: {}", log.partition(), path.display());
                 dir.storage.remove_log(log)?;
             } else {
                 logs.futures.insert(log.partition().clone(), (Arc::clone(&dir), log));
@@ -99,7 +101,7 @@ pub(crate) fn load(
     for (dir, log) in missing {
         let moved = logs.found.get(&log.partition).map(|(_, found)| found.log.log_end());
         if moved.is_some_and(|end| end >= log.synced) || logs.damaged.contains(&log.partition) {
-            // The whole log has moved to another dir.
+            // Nothing is lost: the whole log has moved to another directory.
             dir.fail_on_error(dir.storage.forget_missing(&log.partition));
         } else {
             logs.missing.insert(log.partition.clone(), (dir, log));
@@ -108,7 +110,7 @@ pub(crate) fn load(
     Ok((dirs, logs))
 }
 
-/// Opens a closed log without its lost records, and logs the price.
+/// Salvages a closed log, which opens it without its missing records, and logs what is discarded.
 pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
     let finder =
         Finder::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
@@ -119,7 +121,7 @@ pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
     Ok(finder.found.lock().pop())
 }
 
-/// Collects the logs of one dir. Several threads call it at the same time.
+/// Collects the logs of one directory. Several threads call it concurrently.
 struct Finder {
     config: Arc<LogConfig>,
     found: Arc<Mutex<Vec<Found>>>,
@@ -127,7 +129,7 @@ struct Finder {
     damaged: Mutex<Vec<TopicPartition>>,
     missing: Mutex<Vec<MissingLog>>,
     memory: ProducerMemory,
-    /// The memory of the producers in all loaded logs.
+    /// Keeps the producer state of all loaded logs counted against the memory limit.
     holdings: Arc<Mutex<Vec<Holding>>>,
 }
 

@@ -1,5 +1,8 @@
-//! Threads that sync the logs of a log dir for acknowledgements. All requests that arrive while their log is
-//! synced share the log's next sync. The slower the disk, the more logs are synced at once (ADR 0051).
+//! Threads that sync the logs of a log directory before writes are acknowledged.
+//!
+//! Syncs are batched like a group commit: all requests that arrive while their log is being synced share the
+//! next sync of that log. Different logs are synced concurrently, and the slower the disk is, the more
+//! threads are used (ADR 0051).
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -16,11 +19,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::slow_calls::{DiskCall, SlowCalls};
 use crate::purgatory::ticket::Pending;
 
-/// Number of threads that each log dir has from its start on.
+/// Number of threads that each log directory starts with.
 const MIN_THREADS: usize = 4;
 
-/// Duration of a sync for which another log may be synced at the same time. So more threads never cause over
-/// 8,000 syncs per second. On a fast disk, they would only make the syncs smaller, and cost processor time.
+/// One concurrent sync is allowed for each multiple of this time that a sync takes, so additional threads
+/// never cause more than 8,000 syncs per second. On a fast disk, they would only make each sync smaller and
+/// waste CPU time.
 const TIME_PER_THREAD: Duration = Duration::from_micros(125);
 
 /// An acknowledgement that waits for the disk.
@@ -31,14 +35,14 @@ struct Job {
 
 #[derive(Default)]
 struct Queue {
-    /// Logs that no thread has taken yet.
+    /// Logs that need a sync and that no thread has taken yet.
     due: VecDeque<Arc<LogReader>>,
     /// The jobs of each log that is due or being synced, by the address of the log.
     jobs: HashMap<usize, Vec<Job>>,
-    /// The jobs that threads have taken, by the address of the log.
+    /// The jobs that threads are working on, by the address of the log.
     taken: HashMap<usize, Arc<[Job]>>,
     threads: Vec<Thread>,
-    /// Number of threads that wait and are not notified yet.
+    /// Number of threads that are waiting and have not been notified yet.
     idle: usize,
     /// Duration of the last sync.
     last_sync: Duration,
@@ -62,13 +66,14 @@ struct SyncState {
     arrived: Condvar,
 }
 
-/// The queue of the threads. The network limits the requests in flight, and thereby the jobs.
+/// The sync threads of a log directory and their queue. The queue needs no limit of its own, because the
+/// network layer limits the requests in flight.
 pub(crate) struct Syncer {
     shared: Arc<SyncState>,
 }
 
 impl Syncer {
-    /// Starts the threads of a dir. They call `failed` if a sync fails.
+    /// Starts the threads of a log directory. They call `failed` if a sync fails.
     pub(crate) fn start(
         name: &str,
         dir: &LogDir,
@@ -111,8 +116,8 @@ impl Syncer {
         }
     }
 
-    /// Fails the acknowledgements of a log, because its disk hangs or a mirror truncates it. The log is still
-    /// synced.
+    /// Fails the pending acknowledgements of a log, because its disk hangs or a mirror truncates it. The sync
+    /// itself is not canceled.
     pub(crate) fn fail_waiting(&self, log: &Arc<LogReader>) {
         let queue = self.shared.queue.lock();
         let taken = queue.taken.get(&address(log)).into_iter().flat_map(|jobs| jobs.iter());
@@ -160,7 +165,7 @@ impl SyncState {
                 queue.due.push_back(log);
             } else {
                 queue.jobs.remove(&address(&log));
-                // A waiting thread must not keep a log, and with it the lock of the log dir.
+                // An idle thread must not hold on to a log, because that would keep the log directory locked.
                 drop(log);
             }
             next = self.next(&mut queue);
@@ -205,9 +210,9 @@ impl SyncState {
         }
     }
 
-    /// Wakes or starts one more thread if logs wait for it. That thread does the same.
+    /// Wakes or starts one more thread if logs are still waiting. That thread then does the same.
     ///
-    /// Only sync threads call this, so that a worker never spends its time on starting a thread.
+    /// Only sync threads call this, so that a Tokio worker never spends time on starting a thread.
     fn call_for_help(self: &Arc<Self>, queue: &mut Queue) {
         if queue.due.is_empty() || queue.stopped || queue.busy() >= self.allowed_threads(queue) {
             return;
@@ -216,7 +221,7 @@ impl SyncState {
             queue.idle -= 1;
             self.arrived.notify_one();
         } else {
-            // Without another thread, the logs only wait longer.
+            // If the thread cannot be started, the logs merely wait longer.
             let _ = self.add_thread(queue);
         }
     }

@@ -1,11 +1,11 @@
 //! Compacts logs (`cleanup.policy=compact`), on threads of its own.
 //!
-//! Each thread takes the log with the largest share of dirty bytes, and cleans it. If no log is due, it waits
+//! Each thread takes the log with the highest dirty ratio and cleans it. If no log is due, the thread waits
 //! for `log.cleaner.backoff.ms`. The rules are in `ottla_storage_core::compaction`. Leaders and followers
-//! clean their own logs.
+//! clean their logs independently.
 //!
-//! A log that cannot be cleaned waits for a repair, or for room on its disk. The threads continue with other
-//! logs.
+//! A log that cannot be cleaned is skipped until it has been repaired or its disk has more free space, while
+//! the threads continue with other logs.
 
 mod run;
 mod status;
@@ -35,37 +35,37 @@ use crate::{
     settings::cleaning_limits,
 };
 
-/// Time in ms until a log is tried again after an error that may be temporary, such as a full disk.
+/// Delay in milliseconds before a log is retried after an error that may be transient, such as a full disk.
 const RETRY_MS: i64 = 300_000;
 
-/// Additional free bytes after which a log that did not fit is tried again at once.
+/// A log whose cleaning ran out of disk space is retried immediately once this many more bytes are free.
 const MORE_ROOM: u64 = 1 << 20;
 
-/// Time without idle moments after which a thread does not yield to current traffic any more. Producers write
-/// more than it can clean with rests, and the disk would fill.
+/// A thread that has been busy for this long without interruption no longer yields to client traffic.
+/// Producers are then writing more than a throttled cleaner can compact, and the disk would fill.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Cleans logs.
+/// The log cleaner.
 pub(crate) struct Cleaner {
     registry: Arc<Registry>,
     dirs: Arc<Dirs>,
-    /// Logs to clean, each with its share of dirty bytes. The dirtiest is last.
+    /// Logs to clean, each with its dirty ratio. The dirtiest is last.
     due: Mutex<Vec<(f64, TopicPartitionId)>>,
-    /// Never locked while a disk is used, because metrics need it.
+    /// Never locked during disk I/O, because the metrics need this lock.
     backlog: Mutex<Backlog>,
     pace: Pace,
-    /// Bytes of the maps of all threads.
+    /// Total size in bytes of the offset maps of all threads.
     maps: Gauge,
     /// `None` after [`stop`](Self::stop).
     threads: Mutex<Option<Vec<Worker>>>,
 }
 
-/// A failed cleaning, and the state of its log dir at its begin.
+/// A failed cleaning, with the state of its log directory when the cleaning began.
 #[derive(Clone, Copy)]
 struct Failure {
-    /// Time of the next attempt, unless the dir changes before.
+    /// Time of the next attempt, unless the state of the directory changes earlier.
     retry: Millis,
-    /// Number of repairs in the dir.
+    /// Number of completed repairs in the directory.
     repairs: u64,
     /// Free bytes of the disk, and the end of the log's sealed segments. `None` if space was not the cause.
     space: Option<(u64, Offset)>,
@@ -75,7 +75,7 @@ impl Failure {
     fn lasts(&self, place: &Place, now: Millis) -> bool {
         let dir = &place.dir;
         let free = place.dir.space().measured().map_or(0, |(_, free)| free);
-        // New segments may shrink, even if older ones cannot.
+        // A newly sealed segment is a reason to retry, because it may shrink even if older ones cannot.
         let has_changed =
             |(before, sealed)| free >= before + MORE_ROOM || place.reader.sealed_end() != sealed;
         self.retry > now && dir.counts.repaired.get() == self.repairs && !self.space.is_some_and(has_changed)
@@ -88,24 +88,25 @@ struct Backlog {
     listed: Millis,
     /// Logs that could not be cleaned.
     failed: HashMap<TopicPartitionId, Failure>,
-    /// Largest share of dirty bytes of a log, when `due` was filled.
+    /// Highest dirty ratio of any log at the time when `due` was filled.
     max_ratio: f64,
     last: LastCleaning,
 }
 
-/// A log that a thread cleans, with its segments at the start of the cleaning.
+/// A log that a thread has claimed, with its segments at the start of the cleaning.
 struct Taken {
     place: Arc<Place>,
     /// The sealed segments up to the end of the dirty part.
     segments: Vec<SealedSegment>,
     dirtiness: Dirtiness,
-    /// True if the cleaning must end early, because the log moves to another log dir.
+    /// Set to true to abort the cleaning, when the log begins to move to another log directory.
     ends: Arc<AtomicBool>,
 }
 
 impl Taken {
-    /// Takes a log, unless another thread has it or it moves to another log dir. A truncation would change
-    /// the assessment, so the lock is held until the segments are listed.
+    /// Claims a log, unless another thread is cleaning it or it is moving to another log directory. The lock
+    /// is held until the segments are listed, because a truncation in between would invalidate the dirty
+    /// range.
     fn new(replica: &Replica, now: Millis) -> Option<Self> {
         replica.with_unless(DiskState::Stalls, |owned| {
             let dirtiness = dirtiness(replica, now).filter(|found| found.due && is_free(owned))?;
@@ -134,7 +135,7 @@ impl Cleaner {
         Self { registry, dirs, due: Mutex::default(), backlog, pace, maps: Gauge::default(), threads }
     }
 
-    /// Returns the bytes of the maps of all threads.
+    /// Returns the total size in bytes of the offset maps of all threads.
     pub(crate) fn map_bytes(&self) -> usize {
         usize::try_from(self.maps.get()).unwrap_or(0)
     }
@@ -148,7 +149,7 @@ impl Cleaner {
         if config.cleaner.enable { self.add_thread(1) } else { Ok(()) }
     }
 
-    /// Ends all threads. A cleaning in progress ends early, without damage to the log.
+    /// Stops all threads. A cleaning in progress is aborted, which leaves its log valid.
     pub(crate) fn stop(&self) {
         // The lock is released before the wait, because a thread that starts another one needs the lock.
         let threads = self.threads.lock().take();
@@ -173,7 +174,7 @@ impl Cleaner {
         loop {
             let config = self.registry.config().cleaner.clone();
             let wanted = usize::try_from(config.threads).unwrap_or(0);
-            // A hung disk may hold all threads. So a spare one waits, if there are other disks.
+            // A hung disk may block all threads, so a spare thread is kept ready if there are other disks.
             let hung = self.dirs.opened().iter().filter(|dir| dir.hangs()).count();
             let threads = if wanted == 0 { 0 } else { wanted + hung };
             if let Err(error) = self.add_thread(threads + usize::from(self.dirs.opened().len() > 1)) {
@@ -194,8 +195,8 @@ impl Cleaner {
         }
     }
 
-    /// Cleans the dirtiest log. Returns false if no log is due. `busy_since` is the time since which this
-    /// thread always had a log to clean.
+    /// Cleans the dirtiest log. Returns false if no log is due. `busy_since` is the time when this thread was
+    /// last idle.
     pub(crate) fn clean_dirtiest(&self, alarm: &Alarm, busy_since: Duration) -> bool {
         let Some((replica, log)) = self.take_dirtiest() else { return false };
         let run = Run {
@@ -239,7 +240,7 @@ impl Cleaner {
         let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
         let lists = is_old || self.due.lock().is_empty();
         if lists {
-            // No lock is held here, because a disk may begin to hang.
+            // No lock is held during these writes, because a disk may begin to hang.
             for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
                 dir.fail_on_error(dir.storage.write_cleaned_offsets());
             }
@@ -257,8 +258,8 @@ impl Cleaner {
         None
     }
 
-    /// Lists the logs that are due. Runs at intervals and not for each cleaning, because there can be many
-    /// logs.
+    /// Lists the logs that are due for cleaning. There can be many logs, so this runs at intervals instead of
+    /// before each cleaning.
     fn list_due(&self, now: Millis, wall: Millis) -> Vec<(f64, TopicPartitionId)> {
         let failed = {
             let failed = &mut self.backlog.lock().failed;
@@ -293,7 +294,8 @@ fn is_compacted(topic: &HostedTopic) -> bool {
     topic.replicas().next().is_some_and(|replica| replica.settings.load().cleanup_compact)
 }
 
-/// Assesses the log of a replica. `None` if it has nothing to clean, or is not compacted any more.
+/// Computes the dirty range and ratio of a replica's log. `None` if there is nothing to clean, or if the
+/// topic is no longer compacted.
 fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
     let place = replica.place();
     let view = replica.view();
@@ -338,12 +340,12 @@ fn report(replica: &Replica, place: &Place, fault: &Fault) -> Option<i64> {
             Some(i64::MAX / 2)
         }
         _ if matches!(fault, Fault::Damaged { .. } | Fault::Broken { .. }) || lacks_memory(fault) => {
-            tracing::error!("{name} is not compacted any more until the broker restarts: {fault}");
+            tracing::error!("{name} will not be compacted until the broker restarts: {fault}");
             Some(i64::MAX / 2)
         }
-        // A failed sync is harmless here: only the new segment was synced, and that segment is dropped.
+        // A failed sync is harmless here, because it affects only the new segment, which is discarded.
         _ if is_full(fault) => {
-            tracing::warn!("{name} is compacted later because its disk is full: {fault}");
+            tracing::warn!("{name} cannot be compacted now because its disk is full: {fault}");
             Some(RETRY_MS)
         }
         _ => {

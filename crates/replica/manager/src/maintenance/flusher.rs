@@ -1,9 +1,10 @@
-//! Syncs logs in the background, where no acknowledgement has asked for it.
+//! Syncs logs in the background, even if no acknowledgement requires it.
 //!
-//! A start after a crash verifies all records behind a log's recovery point. And only a loss before that
-//! point can be told from the effects of a power cut. So the recovery point must not fall far behind.
+//! The recovery point of a log must not fall far behind, for two reasons: after a crash, the broker has to
+//! verify all records beyond it, and only before that point can lost data be told apart from the normal
+//! effects of a power failure.
 //!
-//! Between its passes, the thread starts the write-back of appended bytes.
+//! Between its passes over the logs, the thread starts the kernel's writeback of appended bytes.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -14,17 +15,19 @@ use crate::{log_dirs::Dir, registry::Registry};
 /// Time between two passes. The kernel writes dirty pages of about this age anyway, so a sync has little to
 /// do.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// Unsynced bytes from which a log is synced although it has not rolled. Fewer are quickly verified.
+/// A log with this many unsynced bytes is synced even if it has not rolled. Fewer bytes are quick to verify
+/// after a crash.
 const MIN_BYTES: u64 = 1 << 20;
-/// Number of logs that are synced at the same time. They share the journal's commits, but leave most of the
-/// disk's queue to requests.
+/// Number of logs that are synced concurrently. They share the commits of the file system's journal, but
+/// leave most of the disk's queue to requests.
 const THREADS: usize = 4;
-/// Maximum bytes of a log dir whose write-back has not started. Beyond it, the oldest are written.
+/// Maximum number of bytes in a log directory whose writeback has not started. Above this limit, the oldest
+/// are written back.
 const MAX_UNWRITTEN: usize = 64 << 20;
-/// The same limit for all log dirs, as a divisor of the memory budget.
+/// All log directories together are limited in the same way, to the memory budget divided by this number.
 const UNWRITTEN_DIVISOR: usize = 8;
 
-/// Starts the thread of a dir.
+/// Starts the flusher thread of a log directory.
 pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<Registry>) -> io::Result<()> {
     let own = Arc::clone(dir);
     let alarm = Arc::clone(&dir.threads.flusher.alarm);

@@ -1,9 +1,9 @@
-//! Deletes old segments (`cleanup.policy=delete`), on one thread for each log dir.
+//! Deletes old segments (`cleanup.policy=delete`), on one thread per log directory.
 //!
-//! The rules are in `ottla_storage_core::retention`. Leaders and followers delete their own segments. Of a
-//! tiered log, only copied segments go, and their records stay readable. A check of all logs reads only
-//! memory. Long checks are followed by long pauses, so checks take about one percent of a processor's time at
-//! most.
+//! The rules are in `ottla_storage_core::retention`. Leaders and followers delete their segments
+//! independently. In a tiered log, only uploaded segments are deleted, and their records stay readable.
+//! Checking the logs reads only memory, and the pause after a check grows with its duration, so checks use at
+//! most about one percent of a CPU.
 //!
 //! The files of a segment are renamed to `.deleted` at once, and removed after `file.delete.delay.ms`.
 
@@ -23,16 +23,18 @@ use crate::{DiskState, log_dirs::Dir, partition::retention::Due, registry::Regis
 
 /// The pause after a check is at least this many times as long as the check.
 const PAUSE_FACTOR: u32 = 100;
-/// Longest pause that a long check causes. A check also takes long if it waits for a lock or a stalled disk.
+/// Upper bound for that pause, because a check also takes long if it merely waits for a lock or a stalled
+/// disk.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
-/// Deletes the old segments of one log dir.
+/// Deletes the old segments of one log directory.
 pub(crate) struct Retention {
     registry: Arc<Registry>,
     dir: Arc<Dir>,
     checks: Mutex<Checks>,
     files: Mutex<DeletedFiles>,
-    /// Segments whose timestamps in the future were logged.
+    /// For each partition, the base offset of the segment whose timestamp in the future was already warned
+    /// about.
     warned: Mutex<HashMap<TopicPartitionId, Offset>>,
 }
 
@@ -68,7 +70,8 @@ struct Checks {
 }
 
 impl Checks {
-    /// True if a check is due. A request that comes during this check then causes another one.
+    /// Returns true if a check is due, and resets the schedule so that a request during this check causes
+    /// another one.
     fn begin(&mut self, now: Millis) -> bool {
         let is_due = self.next <= now;
         if is_due {
@@ -91,7 +94,7 @@ impl Retention {
         }
     }
 
-    /// Starts the thread. After its end, the next start removes the files that are still there.
+    /// Starts the thread. Files that are still left when it stops are removed at the next startup.
     pub(crate) fn start(self: &Arc<Self>) -> io::Result<()> {
         let retention = Arc::clone(self);
         let name = format!("log-retention-{}", self.dir.number);
@@ -108,7 +111,7 @@ impl Retention {
         while self.remove_next_files() {}
     }
 
-    /// Checks as soon as possible, because the disk is full or copies were verified.
+    /// Schedules a check as soon as possible, because the disk is full or uploads were verified.
     pub(crate) fn make_room(&self) {
         let mut checks = self.checks.lock();
         checks.next = checks.next.min(checks.earliest);
@@ -148,7 +151,8 @@ impl Retention {
                 .flatten()
             {
                 Some(Due::Delete(_) | Due::Offload(_)) => due.push(Arc::clone(replica)),
-                // While the clock is in doubt, the present looks like the future.
+                // `wall` is only a lower bound while the clock is uncertain, so current timestamps can appear
+                // to be in the future.
                 Some(Due::Future(segment)) if segment.newest <= clock.wall() => {}
                 Some(Due::Future(segment)) => {
                     if before.get(&replica.id()) != Some(&segment.base) {
@@ -161,7 +165,7 @@ impl Retention {
         });
         drop(warned);
         let took = clock.monotonic().saturating_sub(started);
-        // All log starts move first, so that one sync serves all logs.
+        // All log start offsets are advanced first, so that one sync covers all logs.
         due.retain(|replica| !alarm.is_stopped() && replica.expire(wall).is_some());
         for replica in due {
             if alarm.is_stopped() {
@@ -175,7 +179,8 @@ impl Retention {
         took
     }
 
-    /// Removes the files whose delay is over, until the next check is due. Freeing space takes time.
+    /// Removes the files whose delay is over. Freeing space takes time, so this stops when the next check is
+    /// due.
     fn remove_files(&self) {
         while self.remove_next_files() && self.registry.clock.ticks() < self.checks.lock().next {}
     }
@@ -190,7 +195,7 @@ impl Retention {
         let Some(head) = next.map(|first| first.remove()) else { return false };
         drop(files);
         if !dir.is_offline() {
-            // A broker that stops does not wait, either.
+            // Files are removed at full speed if the disk is full or the broker is shutting down.
             let gently = || dir.space().accepts(false) && !self.alarm().is_stopped();
             dir.fail_on_error(head.remove_files(&gently));
         }

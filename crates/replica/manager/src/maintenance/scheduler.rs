@@ -1,4 +1,5 @@
-//! Periodic jobs for the partitions of one log dir, on one thread. A new job gets a timer and a method here.
+//! Periodic jobs for the partitions of one log directory, on one thread. To add a job, add a timer and a
+//! method here.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -19,10 +20,10 @@ use crate::{
 /// Longest time between two runs, in ms. Jobs without a timer run this often.
 const TICK_MS: i64 = 1_000;
 
-/// Number of checks within `ottla.producer.id.expiration.min.ms`, while memory is short.
+/// Number of checks for idle producers per `ottla.producer.id.expiration.min.ms` while memory is low.
 const EARLY_CHECKS: i64 = 16;
 
-/// Time of a job that runs at intervals.
+/// Schedule of a job that runs at intervals.
 struct Timer {
     next: Millis,
     interval_ms: i64,
@@ -45,7 +46,7 @@ struct Timers {
     early_producers: Timer,
 }
 
-/// Runs the jobs.
+/// Runs the periodic jobs of one log directory.
 pub(crate) struct Upkeep {
     parts: Parts,
     dir: Arc<Dir>,
@@ -97,7 +98,8 @@ impl Upkeep {
             return millis(TICK_MS);
         }
         in_parallel(agenda.take_due(now), dir.storage.max_threads(), |replica| replica.sync());
-        // This comes first, because the next step may let clients write again.
+        // Failed writes to the RocksDB store are retried first, because the next step may let clients write
+        // again.
         store_retry::retry(dir, &self.parts.registry);
         self.check_disk_space();
         if let Some(mut hosting) = self.hosting.try_lock() {
@@ -136,7 +138,8 @@ impl Upkeep {
         });
     }
 
-    /// Accepts no appends on a full disk, hands its leaderships over, and deletes old segments there.
+    /// Checks the free space. A full disk rejects appends, hands its leaderships over, and gets an early
+    /// retention check.
     fn check_disk_space(&self) {
         let was_full = !self.dir.space().accepts(false);
         let full = full_disk::check(&self.dir);
@@ -150,7 +153,8 @@ impl Upkeep {
         }
     }
 
-    /// Writes the files that a restart needs to skip valid parts of the logs.
+    /// Writes a checkpoint, which lets the next startup skip the parts of the logs that are known to be
+    /// valid.
     pub(crate) fn checkpoint_logs(&self) {
         let dir = &self.dir;
         let registry = &self.parts.registry;

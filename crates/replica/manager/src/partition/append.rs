@@ -1,4 +1,5 @@
-//! Appends of clients and coordinators: validate, lock the partition, decide, write once, publish.
+//! Appends by producers and coordinators. An append validates the batch, locks the partition, asks the core
+//! whether to admit the batch, writes it, and publishes the new offsets.
 //!
 //! The child modules are the other writers of a log: `transactions` writes commit and abort markers,
 //! `follower` the batches fetched from the leader, and `mirror` those copied from another cluster.
@@ -32,13 +33,13 @@ use crate::{DiskState, Replica, Ticket, log_dirs::Dir, purgatory::ticket::Pendin
 /// Maximum decompressed size of a batch in bytes. Larger batches are refused.
 const MAX_UNCOMPRESSED: u64 = 1 << 30;
 
-/// Compression ratio above which the validation of a batch leaves the worker thread.
+/// A batch that decompresses to more than this multiple of its size is validated off the Tokio worker thread.
 const USUAL_RATIO: u64 = 16;
 
-/// Expected size in bytes above which compressing a batch again may take long.
+/// Expected uncompressed size in bytes above which recompressing a batch may take long.
 const LONG_COMPRESSION: u64 = 64 << 10;
 
-/// Validations that have left the workers.
+/// Runs the expensive validations, so that they do not block a Tokio worker.
 static LONG_CHECKS: Computations = Computations::new();
 
 /// Options of an append.
@@ -67,12 +68,13 @@ impl AppendOptions<'_> {
 
 /// A buffer that contains the records of one request.
 ///
-/// The tail cache keeps the whole buffer in memory while it caches any record of the buffer. So the cache
-/// counts the buffer's size once per log dir. Create one `FrameRef` per request, for all its partitions.
+/// The tail cache keeps the whole buffer in memory as long as it caches any of its records, so it must count
+/// the buffer's size, but only once per log directory. Create one `FrameRef` per request, and use it for all
+/// partitions of that request.
 #[derive(Debug)]
 pub struct FrameRef {
     bytes: usize,
-    /// One pin per log dir that caches records of the buffer, by the dir's number.
+    /// One pin for each log directory that caches records of the buffer, with the directory's number.
     pins: Mutex<SmallVec<[(usize, Pin); 1]>>,
 }
 
@@ -125,7 +127,7 @@ pub struct ProduceRefusal {
     /// This leader's epoch, if it has appended nothing from the producer
     /// ([`ottla_replica_core::Partition::epoch_if_no_appends`]).
     pub epoch_if_no_appends: Option<LeaderEpoch>,
-    /// True if the cause is the limit of the memory for the state of clients.
+    /// True if the batch was rejected because the memory pool for client state is full.
     pub lacks_memory: bool,
 }
 
@@ -143,8 +145,9 @@ impl ProduceRefusal {
         }
     }
 
-    /// Returns the refusal of a producer for which there is no memory. Kafka has no error for that. Java and
-    /// librdkafka retry this one, and know that the batch is not in the log.
+    /// Returns the rejection of a new producer for whose state there is no memory. Kafka has no error code
+    /// for this case, so we use one that the Java client and librdkafka retry, knowing that the batch is not
+    /// in the log.
     #[must_use]
     pub fn no_memory() -> Self {
         let message = Some("The broker has no memory for more producer ids".to_owned());
@@ -152,14 +155,14 @@ impl ProduceRefusal {
     }
 
     fn of_batch(refusal: Refusal, log_start: Offset) -> Self {
-        // Kafka reports the log start only with errors of single records.
+        // Kafka reports the log start offset only with errors of individual records.
         let whole = matches!(
             refusal.code,
             ErrorCode::CORRUPT_MESSAGE | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE
         );
         Self {
             code: refusal.code,
-            // As in Kafka, clients get a message only with the errors of single records.
+            // As in Kafka, clients get a message only with errors of individual records.
             message: (!refusal.record_errors.is_empty()).then_some(refusal.message),
             record_errors: refusal.record_errors,
             log_start: if whole { -1 } else { log_start },
@@ -170,7 +173,8 @@ impl ProduceRefusal {
 }
 
 impl Owned {
-    /// Decides about a batch by the partition's rules, and by the memory for the producers of `client`.
+    /// Decides whether to append a batch, according to the partition's rules and the memory that is left for
+    /// new producers of `client`.
     fn admit(
         &self,
         batch: &BatchInfo,
@@ -208,7 +212,8 @@ impl Replica {
         self.append_if_at(records, options, client, None, inspector)
     }
 
-    /// Appends this broker's own batch with acks=all, if the log ends at `offset`. Waits for the disk.
+    /// Appends a batch that this broker has built, with acks=all, provided that the log ends at `offset`.
+    /// Blocks on the disk.
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE` if the log ends elsewhere; `NOT_LEADER_OR_FOLLOWER` in another `epoch`; the
@@ -241,7 +246,8 @@ impl Replica {
         if self.is_offline() {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
-        // Tiered storage must note a copy, before it can free the disk.
+        // Tiered storage must be able to record an upload even on a full disk, because only then can it
+        // delete the local segment.
         let is_needed = !options.origin.is_client() || self.is_catalog();
         if !self.place().dir.space().accepts(is_needed) {
             return Err(disk_full(&self.place().dir));
@@ -283,7 +289,8 @@ impl Replica {
                         facts.last_offset - base_offset + 1,
                     )
                 }
-                // The producer may have the only readable copy, so it must keep the batch.
+                // The stored batch is corrupt, and the producer may have the only intact copy. An
+                // acknowledgement would make it drop that copy.
                 Admitted::Duplicate { last_offset, .. } if self.is_damaged_at(last_offset) => {
                     return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
                 }
@@ -305,14 +312,14 @@ impl Replica {
                 log_start: owned.partition.log_start(),
                 ticket: match options.acks {
                     _ if synced.is_none() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
-                    // The producer repeats this duplicate, until all in-sync replicas have synced it.
+                    // The producer must retry this duplicate until all in-sync replicas have synced it.
                     -1 if self.place().dir.acks_all_fsync == AcksAllFsync::Always
                         && owned.partition.is_unconfirmed(end) =>
                     {
                         Ticket::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
                     }
                     -1 => self.ticket(owned, end),
-                    // Another broker may have begun to lead during the write.
+                    // Another broker may have become the leader while the write hung.
                     _ if self.is_withdrawn_for(Withdrawal::Hang) => {
                         Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR)
                     }
@@ -332,9 +339,9 @@ impl Replica {
         self.place().reader.damage().iter().any(|damage| damage.offsets.contains(&offset))
     }
 
-    /// Returns a ticket for all records in the log of a partition that this broker leads in `epoch`. Once the
-    /// ticket is ready, the next leader has these records, too. Until then, a change of the leader can lose
-    /// the last of them.
+    /// Returns a [`Ticket`] for all records in the log of a partition that this broker leads in `epoch`. Once
+    /// it is ready, the next leader will have these records, too. Until then, a leader change can lose the
+    /// newest of them.
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
@@ -354,8 +361,8 @@ impl Replica {
         self.with_unless(DiskState::Hangs, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
     }
 
-    /// Returns a ticket that is ready when the readable records before `end` are as safe as with acks=all.
-    /// Consumers can read a record before that, if this broker must sync it.
+    /// Returns a [`Ticket`] that is ready when the readable records before `end` are as durable as with
+    /// acks=all. If that requires a sync on this broker, consumers can read the records earlier.
     pub fn durable_before(&self, end: Offset) -> Ticket {
         if self.place().reader.recovery_point() >= end {
             return Ticket::DONE;
@@ -365,7 +372,7 @@ impl Replica {
             .unwrap_or_else(|| Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
-    /// Returns a ticket for the acks=all acknowledgement of all records before `end`.
+    /// Returns the pending acks=all acknowledgement of all records before `end`.
     fn ticket(&self, owned: &mut Owned, end: Offset) -> Ticket {
         let replicated = owned.partition.high_watermark() >= end;
         let place = self.place();
@@ -396,14 +403,15 @@ impl Replica {
         &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC
     }
 
-    /// True if each replica syncs records at once, whatever `ottla.acks.all.fsync` says. Brokers delete
-    /// segments because of the catalog's records. The id of a lost schema would later name another one.
+    /// True if every replica syncs records immediately, regardless of `ottla.acks.all.fsync`. This applies to
+    /// `__remote_log_metadata`, because brokers delete segments on the basis of its records, and to
+    /// `_schemas`, because the id of a lost schema would later be given to a different one.
     pub(crate) fn syncs_at_once(&self) -> bool {
         self.is_catalog() || &*self.name.topic == SchemaRegistryConfig::TOPIC
     }
 
-    /// Syncs the log as `flush.messages` and `flush.ms` require: the number of unsynced records, and their
-    /// age. Returns `None` if the sync fails. The sync then stays due.
+    /// Applies `flush.messages` and `flush.ms`, which limit the number and the age of unsynced records.
+    /// Returns `None` if the sync fails, in which case it stays due.
     #[must_use]
     pub(crate) fn sync_if_due(
         self: &Arc<Self>,
@@ -447,9 +455,11 @@ impl Replica {
         })
     }
 
-    /// Validates a batch. If only the inspector refuses an idempotent batch, returns both.
+    /// Validates a batch. If it is idempotent and only the inspector rejects it, returns both the validated
+    /// batch and the rejection.
     ///
-    /// The log may have that batch from a time with other schemas or rules. Its retry is a duplicate then.
+    /// The log may have accepted that batch earlier, when the schemas or rules were different. Its retry must
+    /// then be acknowledged as a duplicate instead of rejected.
     fn inspect(
         &self,
         records: &Bytes,
@@ -476,8 +486,9 @@ impl Replica {
         Err(refusal)
     }
 
-    /// Validates a batch, whose timestamps may also follow the machine's clock. After a suspend, that clock
-    /// is right before other nodes confirm it, and clients do not retry `INVALID_TIMESTAMP`.
+    /// Validates a batch. Timestamps are also accepted if they fit the machine's uncorrected clock. After a
+    /// suspend, that clock is right before other nodes have confirmed its jump, and clients do not retry
+    /// `INVALID_TIMESTAMP`.
     fn validate(
         &self,
         records: &Bytes,
@@ -528,7 +539,7 @@ impl Replica {
     }
 }
 
-/// True if the log has the batch, or if only a retry can tell.
+/// True if the batch is a duplicate, or if the partition cannot tell yet and the producer must retry.
 fn may_be_stored(admitted: &Result<Admitted, ProduceRefusal>) -> bool {
     match admitted {
         Ok(admitted) => matches!(admitted, Admitted::Duplicate { .. }),
@@ -543,14 +554,14 @@ fn disk_full(dir: &Dir) -> ProduceRefusal {
     ProduceRefusal { message, ..ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR) }
 }
 
-/// True if the topic needs another codec than the batch has.
+/// True if the topic's `compression.type` requires a different codec than the batch has.
 fn recompresses(records: &[u8], rules: &ProduceRules<'_>) -> bool {
     let TargetCompression::Codec(target, _) = rules.compression else { return false };
     BatchHeader::parse(records).and_then(|header| header.compression()).is_ok_and(|source| source != target)
 }
 
-/// Validates a batch. If the batch decompresses to more than usual, or the inspector needs time, validates it
-/// in [`LONG_CHECKS`], so that other tasks can run.
+/// Validates a batch. If the batch decompresses to an unusual size or the inspector expects to take long, the
+/// validation runs in [`LONG_CHECKS`], so that it does not block other tasks.
 fn check(
     records: &Bytes,
     rules: ProduceRules<'_>,
@@ -566,7 +577,7 @@ fn check(
         check_inspected(records, rules, inspector.as_deref_mut())
     };
     if rules.origin == validate::Origin::Coordinator {
-        // A coordinator holds its lock, so it must not wait for the batches of clients.
+        // A coordinator holds its lock during the append, so it must not queue behind the batches of clients.
         return pass(&rules, true);
     }
     let expected = (records.len() as u64).saturating_mul(USUAL_RATIO).saturating_add(4096);

@@ -12,7 +12,7 @@ use crate::{Replica, Ticket, purgatory::ticket::Pending};
 pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
     let mut results: Vec<_> =
         deletions.iter().map(|(replica, before)| replica.delete_records(*before)).collect();
-    // All log starts move first, so that one sync serves all partitions of a log dir.
+    // All log start offsets were advanced first, so that one sync covers all partitions of a log directory.
     for ((replica, _), result) in deletions.iter().zip(&mut results) {
         if result.is_ok() && !replica.sync_log_start() {
             *result = Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -22,7 +22,7 @@ pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<Tic
 }
 
 impl Replica {
-    /// Moves the log start to `before`, without a sync.
+    /// Advances the log start offset to `before`, without a sync.
     fn delete_records(&self, before: Offset) -> Result<Ticket, ErrorCode> {
         if self.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -44,7 +44,7 @@ impl Replica {
                 return Ok((Ticket::DONE, wakeup));
             }
             let pending = Pending::new(1);
-            // Drops the entries of requests that timed out. Only this list still refers to them.
+            // Drop the entries of requests that have timed out, which only this list still refers to.
             owned.deletions.retain(|(_, waiting)| Arc::strong_count(waiting) > 1);
             owned.deletions.push((to, Arc::clone(&pending)));
             Ok((Ticket(Some(pending)), wakeup))
@@ -53,19 +53,19 @@ impl Replica {
         Ok(ticket)
     }
 
-    /// Syncs the new log starts of the replica's log dir to disk. False if the disk fails.
+    /// Syncs the new log start offsets of all logs in the replica's log directory. False if the disk fails.
     pub(crate) fn sync_log_start(&self) -> bool {
         self.on_disk(|| self.place().dir.storage.sync_store()).is_some()
     }
 
-    /// Returns the lowest log start of all replicas that a deletion waits for; -1 on a follower.
+    /// Returns the lowest log start offset of the replicas that a deletion waits for; -1 on a follower.
     #[must_use]
     pub fn low_watermark(&self) -> Offset {
         self.with(|owned| if self.view().is_leader { owned.partition.low_watermark() } else { -1 })
     }
 
-    /// Moves the log start to `to`, unless it is there already. The caller passes the result to
-    /// [`wake`](Self::wake), after it has released the lock.
+    /// Advances the log start offset to `to`, unless it is already there. The caller passes the result to
+    /// [`wake`](Self::wake) after it has released the lock.
     pub(crate) fn advance_log_start(&self, owned: &mut Owned, to: Offset) -> Wakeup {
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
         self.perform(owned, &mut effects);

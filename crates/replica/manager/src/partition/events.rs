@@ -1,4 +1,5 @@
-//! Passes events to the partition's rules, carries out their effects, and publishes the result.
+//! Drives the partition's core: passes events to it, applies the resulting effects to the log, and publishes
+//! the new offsets.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -13,18 +14,18 @@ use super::{Owned, Replica, wakeup::Wakeup};
 use crate::{log_dirs::future_log::FutureLog, producer_state};
 
 impl Replica {
-    /// Applies an event. True if the leader proposes another in-sync set.
+    /// Applies an event. Returns true if the leader proposes an ISR change.
     pub(crate) fn on(&self, event: Event) -> bool {
         let (wakeup, proposes) = self.with(|owned| self.apply(owned, event));
         self.wake(wakeup);
         proposes
     }
 
-    /// Notes a follower's fetch if this broker still leads in `epoch`. In another epoch, the fetch may be out
-    /// of date. True if the leader proposes another in-sync set.
+    /// Records a follower's fetch if this broker still leads in `epoch`; otherwise the fetch may be stale.
+    /// Returns true if the leader proposes an ISR change.
     ///
-    /// The fetch needs no turn, because it changes neither the log nor the decision to admit a batch. During
-    /// an append, it counts as the earlier event.
+    /// This does not take the `turn` lock, because a fetch changes neither the log nor the decision to admit
+    /// a batch. A fetch that arrives during an append is ordered before that append.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
         let mut owned = blocking::lock(&self.owned);
         if owned.partition.leads() != Some(epoch) {
@@ -36,11 +37,12 @@ impl Replica {
         proposes
     }
 
-    /// Returns the requests to wake after the lock, and whether the leader proposes another in-sync set.
+    /// Returns the requests to wake once the lock is released, and whether the leader proposes an ISR change.
     fn apply(&self, owned: &mut Owned, event: Event) -> (Wakeup, bool) {
         let mut effects = Effects::default();
         if matches!(event, Event::Lead(_)) && owned.partition.loss().is_some() {
-            // Records may be committed only once the end of the loss is stored.
+            // Leading clears the data loss flag. Nothing may be committed until that is durable, or the next
+            // startup would treat the log as incomplete.
             owned.partition.await_store();
         }
         owned.partition.on(self.clock.ticks(), event, &mut effects);
@@ -50,7 +52,7 @@ impl Replica {
         (wakeup, effects.propose_isr.is_some())
     }
 
-    /// Checks for followers that lag. True if the leader proposes another in-sync set.
+    /// Checks for lagging followers. Returns true if the leader proposes an ISR change.
     pub(crate) fn on_deadline(&self, now: Millis) -> bool {
         let mut effects = Effects::default();
         let wakeup = self.with(|owned| {
@@ -63,8 +65,8 @@ impl Replica {
         effects.propose_isr.is_some()
     }
 
-    /// Takes the replica out of service and returns its log. Waiting acknowledgements fail with `why`. Long
-    /// polls look for the replica again, and requests that still use it find no leader.
+    /// Takes the replica out of service and returns its log. Pending acknowledgements fail with `why`, long
+    /// polls look up the replica again, and requests that still hold it find no leader.
     pub(crate) fn retire(&self, why: ErrorCode) -> Option<Log> {
         self.removed.store(true, Ordering::Release);
         let leader_epoch = self.view().leader_epoch;
@@ -97,7 +99,7 @@ impl Replica {
             .chain(future.filter(|future| !future.dir.is_offline()).and_then(|future| future.take()))
     }
 
-    /// Changes the log as `effects` requires, and reports the changes to the partition's rules.
+    /// Changes the log as `effects` requires, and reports the changes back to the core.
     pub(crate) fn perform(&self, owned: &mut Owned, effects: &mut Effects) {
         let Some(log) = &mut owned.log else { return };
         let future = owned.future.as_deref();
@@ -161,14 +163,14 @@ impl Replica {
     }
 }
 
-/// The log of a locked replica, with its copy in another log dir.
+/// Lets the core change the log of a locked replica, and keeps its future log in step.
 struct DiskLog<'a> {
     replica: &'a Replica,
     log: &'a mut Log,
     future: Option<&'a FutureLog>,
     lacks_producers: &'a mut bool,
     lacks_room: &'a mut bool,
-    /// False if the store has refused a loss.
+    /// False if the data loss flag could not be written to the RocksDB store.
     is_stored: bool,
 }
 
@@ -179,7 +181,7 @@ impl ReplicaLog for DiskLog<'_> {
         match dir.activity.run_long(|| self.log.set_aside()) {
             Ok(stray) => {
                 if let Some(path) = stray {
-                    tracing::info!("{name} keeps its old log in {} until it is refilled", path.display());
+                    tracing::info!("{name} keeps its old log in {} during the resync", path.display());
                     dir.old_log_added();
                 }
                 *self.lacks_room = false;
@@ -188,8 +190,8 @@ impl ReplicaLog for DiskLog<'_> {
             Err(fault) if !fault.is_disk_full() => self.replica.fail(&fault),
             Err(_) if std::mem::replace(self.lacks_room, true) => {}
             Err(fault) => tracing::error!(
-                "{name} cannot be refilled beside its old log: {fault}. Free disk space. If the other replicas are \
-                 healthy, you can also stop the broker and remove {}",
+                "{name} cannot resync while keeping its old log: {fault}. Free disk space. If the other \
+                 replicas are healthy, you can also stop the broker and remove {}",
                 self.log.reader().path().display()
             ),
         }
@@ -211,16 +213,18 @@ impl ReplicaLog for DiskLog<'_> {
         let before = partition.log_end();
         let high_watermark = partition.high_watermark();
         if partition.gap().is_some() && end < before {
-            // Only a mirror cuts a salvaged log, and its source may have deleted these records.
+            // Only a mirror truncates a salvaged log. The records are preserved, because its source may have
+            // deleted them.
             let dir = &self.replica.place().dir;
             let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
             let path = kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
             tracing::warn!(
-                "{name} ends at its gap at offset {end}. {} keeps the later records",
+                "{name} ends at its gap at offset {end}. The later records are preserved in {}",
                 path.display()
             );
         } else if end < before {
-            // The histories may differ only in an epoch without records.
+            // The logs may diverge only by an epoch without records, in which case there is nothing to
+            // report.
             tracing::info!("{name}: truncated from {before} to {end}: the leader's history differs");
         }
         if end < high_watermark {
@@ -237,7 +241,7 @@ impl ReplicaLog for DiskLog<'_> {
     fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
         tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
         self.future.iter().for_each(|future| future.truncate_to(0));
-        // A crash must not leave an empty log without its loss.
+        // Store the data loss flag first, so that a crash cannot leave an empty log that looks complete.
         self.replica.on_disk(|| self.log.set_loss(self.log.loss().or(partition.loss())))?;
         self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
     }
@@ -258,8 +262,8 @@ impl ReplicaLog for DiskLog<'_> {
 
     fn advance_start(&mut self, partition: &Partition, to: Offset) -> Option<()> {
         let producers = producer_state::snapshot_before(partition, to);
-        // Later snapshots replace the deleted records of this topic. A power cut must not keep the new log
-        // start and lose these snapshots.
+        // In this topic, later snapshot records supersede the deleted ones. Sync them first, so that a power
+        // failure cannot keep the new log start offset but lose the snapshots.
         if &*self.replica.name.topic == SHARE_STATE_TOPIC {
             self.replica.on_disk(|| self.log.flush())?;
         }

@@ -1,12 +1,12 @@
 //! Lists the changed replicas of each fetch session, so that a Fetch reads only those (docs/adr/0055).
 //!
-//! A session may hold thousands of partitions, and few of them change between two requests. A request asks
-//! each replica that it reads to report to the session's [`Changes`]. The replica does so after it has
-//! published a new view. Once it has reported new records and no request waits any more, it forgets the
-//! session. So an append costs nothing for sessions that have not read the previous one.
+//! A session may hold thousands of partitions, few of which change between two requests. A request therefore
+//! subscribes the session's [`Changes`] to each replica that it reads, and the replica reports there whenever
+//! it has published a new view. Once a replica has reported new records and no request is waiting anymore, it
+//! drops the subscription, so an append costs nothing for sessions that have not read the previous one.
 //!
-//! Some changes do not show in a view: in-sync sets, brokers, failed dirs. Such a change increases
-//! [`ReplicaManager::generation`]. Each session then reads all its partitions once.
+//! Changes to ISRs, brokers and log directories do not show in a view. They increase
+//! [`ReplicaManager::generation`] instead, which makes each session read all its partitions once.
 //!
 //! [`ReplicaManager::generation`]: crate::ReplicaManager::generation
 
@@ -23,10 +23,10 @@ use crate::{LongPoll, Replica, purgatory::long_poll::Waiting};
 /// and must [`close`](Self::close) this value at its end.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// True if appends count. For consumers, only changes of the visible records do.
+    /// True if every append counts as a change. For consumers, only changes to the visible records do.
     for_follower: bool,
     state: Mutex<State>,
-    /// Counts the changes that end a wait.
+    /// Counts the changes that can complete a long poll.
     appends: AtomicU64,
     waiting: Waiting,
 }
@@ -34,9 +34,10 @@ pub struct Changes {
 #[derive(Debug, Default)]
 struct State {
     slots: Vec<Slot>,
-    /// Numbers of the slots with `is_changed`.
+    /// Indexes of the slots whose `is_changed` is set.
     changed: Vec<usize>,
-    /// Counts the reads. Replicas ignore an earlier read, because its slots may have other partitions by now.
+    /// Counts the reads. Replicas ignore subscriptions from an earlier read, because its slots may have been
+    /// reused for other partitions.
     round: u64,
 }
 
@@ -56,7 +57,7 @@ impl State {
     }
 }
 
-/// The moment of one call of [`Changes::take`].
+/// The counters of a [`Changes`] at the time of one [`Changes::take`], for detecting later changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     appends: u64,
@@ -82,8 +83,8 @@ impl Changes {
         self.state.lock().changed.len()
     }
 
-    /// Returns the slots that changed since the last call. Their replicas may have stopped reporting. Call
-    /// [`Replica::report_to`] for each, and then read it.
+    /// Returns the slots that have changed since the last call. Their replicas may have dropped the
+    /// subscription, so call [`Replica::report_to`] for each before reading it.
     #[must_use]
     pub fn take(&self) -> (Vec<usize>, Mark) {
         let appends = self.appends.load(Ordering::Acquire);
@@ -94,8 +95,8 @@ impl Changes {
         (changed, Mark { appends, round: state.round })
     }
 
-    /// Counts later appends to any of the replicas for `poll`. False if there was an append since `mark`.
-    /// Then the caller must check the replicas again instead of waiting.
+    /// Registers `poll` for later appends to any of the replicas. Returns false if there was an append since
+    /// `mark`, in which case the caller must check the replicas again instead of waiting.
     #[must_use]
     pub fn watch(&self, poll: &LongPoll, mark: Mark) -> bool {
         self.waiting.register(poll.waiter());
@@ -103,7 +104,7 @@ impl Changes {
         self.appends.load(Ordering::Acquire) == mark.appends
     }
 
-    /// Marks a slot as changed, without ending a wait.
+    /// Marks a slot as changed, without waking a request.
     pub fn add(&self, slot: usize) {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.slot(slot).is_changed, true) {
@@ -111,13 +112,13 @@ impl Changes {
         }
     }
 
-    /// Counts new records. True if a request still waits for more.
+    /// Reports new records to the waiting requests. Returns true if one of them still waits for more.
     fn wake(&self, bytes: usize) -> bool {
         self.appends.fetch_add(1, Ordering::AcqRel);
         self.waiting.notify(bytes)
     }
 
-    /// Ends the reports for a slot, so that another partition can use it.
+    /// Unsubscribes a slot, so that another partition can use it.
     pub fn forget(&self, slot: usize) {
         let reporter = {
             let mut state = self.state.lock();
@@ -129,7 +130,7 @@ impl Changes {
         }
     }
 
-    /// Ends all reports and waits.
+    /// Unsubscribes all slots and wakes all waiting requests.
     pub fn close(&self) {
         let slots = {
             let mut state = self.state.lock();
@@ -162,7 +163,8 @@ impl Watchers {
         let mut list = self.list.lock();
         list.retain(|(changes, slot)| {
             changes.add(*slot);
-            // After `wake`, no request of the session begins to wait before it has read this replica again.
+            // Dropping the session is safe, because after `wake`, its next request reads this replica again
+            // before it waits.
             let stays = bytes.is_none_or(|bytes| changes.wake(bytes));
             if !stays {
                 let mut state = changes.state.lock();

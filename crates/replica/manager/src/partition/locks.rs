@@ -1,7 +1,9 @@
 //! The two locks of a replica (docs/adr/0052).
 //!
-//! Each change takes the *turn*, and then the state. An append releases the state while it uses the disk. So
-//! readers, which take only the state, do not wait for that disk.
+//! Readers should not have to wait while an append blocks on the disk, so a replica has a writer lock
+//! (`turn`) in addition to its state lock (`owned`). Every change takes the writer lock first and then the
+//! state lock. An append releases the state lock during its disk I/O, but keeps the writer lock so that no
+//! other change can interleave. Readers take only the state lock.
 
 use ottla_net::{blocking, writers};
 use ottla_storage::Log;
@@ -11,7 +13,7 @@ use parking_lot::MutexGuard;
 use super::{Owned, Replica};
 use crate::DiskState;
 
-/// The locked state of a replica, for the holder of its turn.
+/// The guard of the state lock, for a caller that also holds the writer lock.
 pub(crate) type Locked<'a> = MutexGuard<'a, Owned>;
 
 impl Replica {
@@ -41,7 +43,8 @@ impl Replica {
         Some(writers::writing_to(self.address(), || f(&mut self.owned.lock())))
     }
 
-    /// Calls `work` with the log, and lets readers see the state meanwhile. `None` if the replica is gone.
+    /// Calls `work` with the log, and releases the state lock meanwhile so that readers can proceed. `None`
+    /// if the replica was removed.
     pub(crate) fn beside_readers<T>(owned: &mut Locked<'_>, work: impl FnOnce(&mut Log) -> T) -> Option<T> {
         let mut log = owned.log.take()?;
         let result = MutexGuard::unlocked(owned, || work(&mut log));
@@ -49,7 +52,8 @@ impl Replica {
         Some(result)
     }
 
-    /// Calls `f` with the state, also during an append. `f` must use neither the log nor a disk.
+    /// Calls `f` under the state lock only, possibly during an append. `f` must use neither the log nor a
+    /// disk.
     pub(crate) fn peek<T>(&self, f: impl FnOnce(&Owned) -> T) -> T {
         f(&blocking::lock(&self.owned))
     }
@@ -59,8 +63,8 @@ impl Replica {
         blocking::lock_unless(&self.owned, || self.has_reached(state)).map(|owned| f(&owned))
     }
 
-    /// Fails the requests that wait for other replicas, unless the state is locked. The holder of the turn
-    /// cannot respond, so its connection is closed.
+    /// Fails the requests that wait for other replicas, unless the state is locked. The task that holds the
+    /// writer lock is blocked and cannot respond, so its connection is closed.
     pub(crate) fn release_writers(&self, code: ErrorCode) {
         if let Some(mut owned) = self.owned.try_lock() {
             owned.fail_waiting(code);
@@ -74,12 +78,14 @@ impl Replica {
         std::ptr::from_ref(self).addr()
     }
 
-    /// True if the disk hangs. If the replica is locked, waits until it is not, or until the disk hangs.
+    /// True if the disk hangs. If the replica is locked, first waits until the lock is released or a hang is
+    /// detected.
     pub(crate) fn is_stuck(&self) -> bool {
         self.disk_state() == DiskState::Hangs || self.with_unless(DiskState::Hangs, |_| ()).is_none()
     }
 
-    /// True if the disk is in `state` or worse. The watchdog probes a disk for which somebody waits.
+    /// True if the disk is in `state` or worse. Also marks the disk as in use, so that the watchdog probes it
+    /// while the caller waits.
     fn has_reached(&self, state: DiskState) -> bool {
         self.place().dir.activity.note_use();
         self.disk_state() >= state

@@ -1,4 +1,5 @@
-//! Persists the fact that a replica has lost records, or has recovered them (docs/adr/0024).
+//! Persists the data loss flag of a replica, which says that it has lost records and not yet recovered them
+//! (docs/adr/0024).
 
 use ottla_replica_core::Effects;
 use ottla_storage::Fault;
@@ -6,8 +7,8 @@ use ottla_storage::Fault;
 use super::{Owned, Replica};
 
 impl Replica {
-    /// Stores and syncs the awaited facts, and lets a leader commit. If the result is false, the caller must
-    /// plan a retry, which handles the fault.
+    /// Writes and syncs the data loss flag if the partition is waiting for that, which allows a leader to
+    /// commit. If the result is false, the caller must schedule a retry, which also handles the error.
     pub(crate) fn confirm_store(&self) -> bool {
         let wakeup = self.with(|owned| {
             let mut effects = Effects::default();
@@ -22,7 +23,7 @@ impl Replica {
     }
 }
 
-/// Writes the partition's loss to the store, without a sync.
+/// Writes the partition's data loss flag to the RocksDB store, without a sync.
 pub(crate) fn store(owned: &mut Owned) -> Result<(), Fault> {
     let Some(log) = &mut owned.log else { return Ok(()) };
     log.set_loss(owned.partition.loss())

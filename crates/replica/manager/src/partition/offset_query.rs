@@ -11,7 +11,7 @@ pub enum Isolation {
     Committed,
     /// The log end, for replicas and tools.
     Replica,
-    /// The log end, also of a follower. Tools compare replicas with it.
+    /// The log end, even on a follower. Tools use this to compare replicas.
     AnyReplica,
 }
 
@@ -29,13 +29,13 @@ pub enum OffsetQuery {
     /// The last offset in remote storage (-5, KIP-1005).
     LastCopied,
     /// The first offset of a tiered partition that is not in remote storage yet (-6, KIP-1023). As in Kafka,
-    /// there is none if all records are.
+    /// there is none if all records have been uploaded.
     FirstUncopied,
     /// The first record with this timestamp in ms or a later one.
     At(i64),
 }
 
-/// The answer to a query.
+/// The result of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
     /// The offset.

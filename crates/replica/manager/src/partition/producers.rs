@@ -1,5 +1,6 @@
-//! Keeps the cost of a replica's producers flat: moves older aborted transactions to the store, and limits
-//! snapshots.
+//! Keeps the cost of a replica's producer state from growing with the log. Older aborted transactions move
+//! from memory to the RocksDB store, and a large producer snapshot is rewritten only after the log has grown
+//! by a multiple of its size.
 
 mod memory;
 
@@ -19,26 +20,27 @@ use crate::{
     producer_state::{self, ABORTED_STEP},
 };
 
-/// Number of aborted transactions that stay in memory. Older ones are stored once there are as many of them.
+/// Number of aborted transactions that stay in memory. Older ones move to the RocksDB store once there are
+/// twice as many in total.
 const KEPT_ABORTED: usize = 512;
 
-/// Size in bytes up to which each checkpoint gets a new snapshot.
+/// A producer snapshot of up to this many bytes is rewritten at every checkpoint.
 const CHEAP_SNAPSHOT: usize = 4 << 10;
 
-/// A larger snapshot is renewed after the log has grown by this multiple of its size. A start reads these
-/// bytes.
+/// A larger snapshot is rewritten after the log has grown by this multiple of its size. Startup has to replay
+/// these bytes.
 const GROWTH: usize = 20;
 
 /// Aborted transactions that are only in memory.
 struct Newest {
     place: Arc<Place>,
-    /// The store has those whose markers are before this offset.
+    /// The RocksDB store has the transactions whose markers are before this offset.
     end: Offset,
     newest: Vec<AbortedTransaction>,
 }
 
 impl Owned {
-    /// Writes the producers' state into the log, for the next checkpoint.
+    /// Hands a snapshot of the producer state to the log, for the next checkpoint.
     pub(crate) fn snapshot_producers(&mut self) {
         if let Some(log) = &mut self.log
             && !self.lacks_producers
@@ -48,7 +50,8 @@ impl Owned {
         }
     }
 
-    /// Stores the next older aborted transactions. Returns true if there are more.
+    /// Writes the next chunk of older aborted transactions to the RocksDB store. Returns true if there may be
+    /// more.
     fn store_aborted(&mut self) -> Result<bool, Fault> {
         let (Some(log), Some(producers)) = (&mut self.log, self.partition.producers_mut()) else {
             return Ok(false);
@@ -69,8 +72,8 @@ impl Owned {
 }
 
 impl Replica {
-    /// Reads the producers from the log. Sets `is_incomplete`, and asks for a repair, if batches cannot be
-    /// read.
+    /// Rebuilds the producer state from the log. If some batches cannot be read, sets `is_incomplete` and
+    /// requests a repair.
     pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
         let dir = &self.place().dir;
         let (producers, error) = dir.activity.run_long(|| producer_state::replay(log, &dir.producer_memory));
@@ -83,7 +86,8 @@ impl Replica {
         producers
     }
 
-    /// Reads the producers again if they lack batches. Returns true if they are complete.
+    /// Rebuilds the producer state if corrupt batches were skipped the last time. Returns true if it is now
+    /// complete.
     pub(crate) fn complete_producers(&self) -> bool {
         let (is_complete, wakeup) = self.with(|owned| {
             let log = if owned.lacks_producers { owned.log.as_ref() } else { None };
@@ -98,7 +102,7 @@ impl Replica {
         is_complete
     }
 
-    /// Moves older aborted transactions from memory to the store.
+    /// Moves older aborted transactions from memory to the RocksDB store.
     pub(crate) fn store_aborted(&self) {
         loop {
             match self.with(Owned::store_aborted) {
@@ -109,7 +113,7 @@ impl Replica {
         }
     }
 
-    /// Prepares the producers for a checkpoint.
+    /// Prepares the producer state for a checkpoint.
     pub(crate) fn checkpoint_producers(&self) {
         self.store_aborted();
         self.with(|owned| {
@@ -121,8 +125,8 @@ impl Replica {
         });
     }
 
-    /// Returns the aborted transactions with records in `offsets`, ordered by their markers. `None` if the
-    /// store fails, or if the log has left its dir meanwhile.
+    /// Returns the aborted transactions with records in `offsets`, ordered by the offsets of their markers.
+    /// `None` if the RocksDB store fails, or if the log has been moved or removed in the meantime.
     pub(crate) fn aborted(&self, offsets: Range<Offset>) -> Option<Vec<AbortedTransaction>> {
         let newest = self.peek(|owned| self.newest_aborted(owned, &offsets));
         self.with_stored_aborted(offsets, newest)

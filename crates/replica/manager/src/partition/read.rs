@@ -1,4 +1,4 @@
-//! Reads for Fetch, from the published view and without a lock that writers hold while they write.
+//! Reads for Fetch. They use the published view, and take no lock that writers hold during disk I/O.
 //!
 //! `remote` continues here for offsets in tiered storage. The other child modules serve other readers:
 //! `list_offsets` answers ListOffsets, `batches` reads for share groups, `repair` for replicas with corrupt
@@ -25,7 +25,7 @@ use smallvec::SmallVec;
 
 use crate::Replica;
 
-/// Limit of a read in bytes above which verifying the batches may take long. Such a read leaves the worker.
+/// A read with a byte limit above this may take long to verify, so it runs off the Tokio worker thread.
 const LONG_READ: usize = 8 << 20;
 
 /// The kind of reader, which limits the visible records.
@@ -69,7 +69,7 @@ pub struct ReadRequest {
 pub struct Fetched {
     /// [`ErrorCode::NONE`], or an error that consumers know.
     pub error: ErrorCode,
-    /// Offsets at the time of the read. Valid also with an error.
+    /// Offsets at the time of the read. Valid even after an error.
     pub view: View,
     /// Whole batches.
     pub records: SmallVec<[Part; 2]>,
@@ -77,17 +77,19 @@ pub struct Fetched {
     pub bytes: usize,
     /// All of `records` are before this offset. 0 without records.
     pub end: Offset,
-    /// Set if the reader's log differs from this log after the given end. Then there are no records.
+    /// Set if the reader's log diverges from this log after the given epoch and offset. There are no records
+    /// in that case.
     pub diverging: Option<EpochEnd>,
-    /// True if the response names the local log start. A repair needs it.
+    /// True if the response includes the local log start offset, which a repair needs.
     pub names_local_start: bool,
     /// Aborted transactions among the records. `None` unless the reader has `read_committed`. As in Kafka, it
     /// is also `None` if the first local batch exceeds a limit above 0.
     pub aborted: Option<Vec<AbortedTransaction>>,
-    /// True if the records are being downloaded from remote storage. The end of the download ends a long
-    /// poll.
+    /// True if the records are being downloaded from remote storage. A long poll is woken when the download
+    /// completes.
     pub is_loading: bool,
-    /// Time that the read of a backlog took, for [`Replica::rest_after`]. `None` if no rest is needed.
+    /// Duration of a backlog read, from which [`Replica::rest_after`] computes the throttling. `None` if the
+    /// read is not throttled.
     pub busy: Option<Duration>,
 }
 
@@ -152,7 +154,8 @@ impl Replica {
         if has_no_batch && matches!(request.reader, ReadAs::Follower(_)) && view.needs_empty_batch(from) {
             self.append_empty_batch(&view);
         }
-        // Records that have just left the disk are still readable. Their aborted transactions have left, too.
+        // If the segment was offloaded during this read, its records are still readable remotely, but its
+        // aborted transactions are gone locally too, so read again.
         let may_be_wrong = fetched.error == ErrorCode::OFFSET_OUT_OF_RANGE || fetched.aborted.is_some();
         if may_be_wrong && self.is_offloaded(from, &view) {
             return self.read(request);
@@ -163,7 +166,8 @@ impl Replica {
         fetched
     }
 
-    /// Plans the rest after a read, and returns it. The caller must delay its response by this time.
+    /// Computes the throttling pause after a backlog read. The caller must delay its response by the returned
+    /// time.
     #[must_use]
     pub fn rest_after(&self, fetched: &Fetched) -> Duration {
         fetched.busy.map_or(Duration::ZERO, |busy| self.place().reader.background().rest_after(busy))
@@ -182,7 +186,8 @@ impl Replica {
         if aborted == Some(None) {
             return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        // A follower that catches up makes records safer, and its response has current records, too.
+        // Catch-up reads by followers are not throttled, because they improve durability, and the same
+        // response also carries current records.
         let yields = !matches!(request.reader, ReadAs::Follower(_));
         let busy = if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
         let lease =
@@ -198,7 +203,8 @@ impl Replica {
     }
 }
 
-/// The owner of an empty part behind the records of a backlog. The connection drops it when they are sent.
+/// Holds the lease of a backlog read until the records have been sent. It is appended to them as an empty
+/// part, which the connection drops after sending.
 struct UntilSent {
     _lease: Arc<Lease>,
 }

@@ -1,8 +1,8 @@
-//! The records of a tiered partition before its local log (KIP-405). `ottla-tiered-manager` reads and copies
-//! them.
+//! The interface between replicas and tiered storage (KIP-405). `ottla-tiered-manager` implements it, and
+//! uploads and reads the remote segments.
 //!
-//! No call waits for the bucket. A call that needs a download starts it, and returns [`Poll::Pending`]. The
-//! end of the download wakes the replica's long polls, and the caller asks again.
+//! No call blocks on object storage. A call that needs a download starts it and returns [`Poll::Pending`].
+//! When the download completes, the replica's long polls are woken, and the caller tries again.
 
 mod copy;
 pub(crate) mod held;
@@ -30,17 +30,18 @@ pub trait RemoteLogs: Send + Sync + 'static {
     /// segments of the partition are not known yet.
     fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
 
-    /// Returns the offset, at most `wanted`, up to which this broker has seen the copies in its own store.
-    /// Starts a check of the others, after which retention runs again.
+    /// Returns the offset, at most `wanted`, up to which this broker has verified that the uploaded segments
+    /// exist in the bucket that it uses. Starts to verify the others, after which retention runs again.
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset;
 
-    /// True while retention must spare compacted logs, because consumers may not be back after a restore.
+    /// True while retention must skip compacted logs, because consumers may not have returned yet after a
+    /// restore.
     fn spares_restored(&self) -> bool;
 
     /// Reads verified batches, from the one that contains the first offset.
     ///
     /// # Errors
-    /// `KAFKA_STORAGE_ERROR` if the records are missing or damaged, or if the bucket fails.
+    /// `KAFKA_STORAGE_ERROR` if the records are missing or corrupt, or if object storage fails.
     fn read(
         &self,
         replica: &Replica,
@@ -60,9 +61,9 @@ pub trait RemoteLogs: Send + Sync + 'static {
         room: &mut ottla_records::Room<'_>,
     ) -> Poll<Result<Option<FoundOffset>, ErrorCode>>;
 
-    /// Returns the epochs and producers before `end`, for a follower whose local log will begin there.
-    /// `epoch` is the leader's epoch of the record before `end`. The head's `log_start` is left to the
-    /// caller.
+    /// Returns the leader epochs and producer state before `end`, for a follower whose local log will begin
+    /// there. `epoch` is the leader's epoch of the record before `end`. The caller must fill in `log_start`
+    /// of the result.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -70,14 +71,14 @@ pub trait RemoteLogs: Send + Sync + 'static {
     -> Poll<Result<RemoteHead, ErrorCode>>;
 }
 
-/// The broker's remote storage, which all replicas share. It stays empty without tiered storage.
+/// The broker's remote storage, which all replicas share. Never set if tiered storage is disabled.
 pub(crate) type RemoteHandle = Arc<OnceLock<Weak<dyn RemoteLogs>>>;
 
 /// A read of remote records.
 #[derive(Clone, Debug)]
 pub struct RemoteRead {
-    /// Only batches with records in this range are returned. It is not empty, and ends at or before the local
-    /// start.
+    /// Only batches with records in this range are returned. The range is not empty, and ends at or before
+    /// the local log start offset.
     pub offsets: Range<Offset>,
     /// Maximum number of bytes to return. With 0, downloads still start.
     pub max_bytes: usize,
@@ -92,11 +93,12 @@ pub struct RemoteRead {
 pub struct RemoteRecords {
     /// Runs of whole batches, in order.
     pub parts: SmallVec<[Bytes; 2]>,
-    /// All records in `parts` are before this offset. Without parts, it is the end of the requested offsets
-    /// if the bucket's segments have no record among them, as after compaction. Otherwise it is 0 then.
+    /// All records in `parts` are before this offset. If `parts` is empty, this is the end of the requested
+    /// range if the remote segments have no record in it, as after compaction, and 0 otherwise.
     pub end: Offset,
-    /// The aborted transactions among the records whose markers are before the local log start, ordered by
-    /// them. Some with later markers may be among them. Empty unless they were wanted.
+    /// The aborted transactions among the records, ordered by the offsets of their markers. Includes all
+    /// whose markers are before the local log start offset, and possibly some with later markers. Empty
+    /// unless `wants_aborted` was set.
     pub aborted: Vec<AbortedTransaction>,
 }
 
@@ -111,7 +113,7 @@ impl Replica {
         (!is_internal()).then_some(tiering)
     }
 
-    /// True if the settings neither keep records in the bucket, nor order their deletion.
+    /// True if the topic's settings neither keep records in the bucket nor ask for their deletion.
     #[must_use]
     pub fn ignores_bucket(&self) -> bool {
         self.tiering().is_none() && !self.is_backed_up() && !self.settings.load().drops_remote
@@ -121,7 +123,8 @@ impl Replica {
         self.remote.get()?.upgrade()
     }
 
-    /// Gives up the remote records if the topic's settings order that. Otherwise they stay readable.
+    /// Discards the remote records if the topic's settings ask for that. Otherwise they stay readable after
+    /// tiering is disabled.
     pub(crate) fn drop_remote_if_switched_off(&self, was_tiered: bool) {
         let view = self.view();
         if view.drops_remote(self.settings.load().drops_remote, was_tiered, self.remote().is_some()) {
@@ -129,9 +132,10 @@ impl Replica {
         }
     }
 
-    /// True if the local log has lost `offset` since the view `seen`.
+    /// True if the segment with `offset` has been deleted locally since the view `seen`.
     pub(crate) fn is_offloaded(&self, offset: Offset, seen: &View) -> bool {
-        // The log changes before the view. The lock is held in between.
+        // The log changes before the view does, but both under the lock, so taking the lock waits for the new
+        // view.
         let on_disk = self.place().reader.log_start();
         let published = || self.with(|owned| owned.partition.local_start());
         (seen.local_start..on_disk).contains(&offset) && published() > offset

@@ -1,4 +1,4 @@
-//! Applies retention to one log: finds the segments that expire or leave the disk, and detaches them.
+//! Applies retention to one log: finds the segments that have expired or can be offloaded, and detaches them.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -14,14 +14,14 @@ use ottla_types::{Millis, Offset};
 use super::{Owned, Replica, Wakeup};
 use crate::{DiskState, log_dirs::Dir, producer_state};
 
-/// The result of a log's check.
+/// The result of a retention check.
 #[derive(Clone, Copy)]
 pub(crate) enum Due {
     /// Records expire.
     Delete(Expired),
-    /// Segments leave the disk, but no record expires.
+    /// Segments are deleted locally, but their records stay readable in remote storage.
     Offload(Expired),
-    /// A timestamp in the future keeps this segment.
+    /// This segment cannot expire, because it has a timestamp in the future.
     Future(StoredSegment),
 }
 
@@ -43,7 +43,8 @@ impl Replica {
     pub(crate) fn check_retention(&self, owned: &Owned, now: Millis) -> Option<Due> {
         let mut segments = self.stored_segments(owned, now)?;
         if self.tiering().is_some_and(|tiering| tiering.copies && tiering.local_retention_ms >= 0) {
-            // No record expires here, so a timestamp in the future need not fill the disk (KAFKA-20609).
+            // Local retention expires no records, so it can use the file's modification time instead of
+            // letting a timestamp in the future fill the disk (KAFKA-20609).
             for segment in segments.iter_mut().filter(|segment| segment.newest > now) {
                 segment.newest = self.place().reader.last_write(segment.base).unwrap_or(segment.newest);
             }
@@ -59,7 +60,8 @@ impl Replica {
                     RetentionLimits { ms: tiering.local_retention_ms, bytes: tiering.local_retention_bytes };
                 self.offloaded(&log, &partition.lineage(), limits, now).map(Due::Offload)
             }
-            // Segments that have left the disk are not expired.
+            // If the log start offset stays the same, segments are only deleted locally, and no record
+            // expires.
             None => log.expired(limits, now).map(|expired| match expired.log_start > log.log_start {
                 true => Due::Delete(expired),
                 false => Due::Offload(expired),
@@ -68,7 +70,8 @@ impl Replica {
         due.or_else(|| log.waits_for_future(limits, now).copied().map(Due::Future))
     }
 
-    /// Returns the segments that leave the disk: they are due, and this broker has seen their copies.
+    /// Returns the segments to offload: those that are past the local retention limits and whose uploads this
+    /// broker has verified.
     fn offloaded(
         &self,
         log: &StoredLog<'_>,
@@ -91,10 +94,11 @@ impl Replica {
         );
     }
 
-    /// Moves the log start past the segments that must be deleted.
+    /// Advances the log start offset past the segments that must be deleted.
     pub(crate) fn expire(&self, now: Millis) -> Option<()> {
         if self.tiering().is_some() {
-            // After a power cut, the log must not end before its start. Appends do not wait for this sync.
+            // After a power failure, the log must not end before its start. The sync runs outside the lock,
+            // so that appends do not wait for it.
             let reader = Arc::clone(&self.place().reader);
             reader.sync_up_to(reader.sealed_end()).inspect_err(|fault| self.fail(fault)).ok()?;
         }
@@ -117,11 +121,12 @@ impl Replica {
         Some(())
     }
 
-    /// Moves the local log start to `to`. The earlier records stay readable in remote storage.
+    /// Advances the local log start offset to `to`. The earlier records stay readable in remote storage.
     fn offload(&self, owned: &mut Owned, to: Offset) -> Option<Wakeup> {
         let mut effects = Effects::default();
         let is_synced = self.place().reader.recovery_point() >= to;
-        // A copy in another log dir has other segments, and must begin where one of them does.
+        // A future log has different segment boundaries and must start at one of them, so offloading waits
+        // for the move.
         let must_wait = owned.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
         if to > owned.partition.local_start() && is_synced && !must_wait {
             let aborted = self.aborted_in(owned, to..to)?;
@@ -144,7 +149,7 @@ impl Replica {
         }
         dir.fail_on_error(place.reader.detach_below_start(&mut head));
         if head.deletion.segments == 0 {
-            // The disk may have been too full to store the new log start.
+            // The disk may have been too full to store the new log start offset.
             return None;
         }
         tracing::info!(

@@ -51,18 +51,18 @@ impl Readers {
 enum Change {
     #[default]
     None,
-    /// The next response may differ, but no wait ends.
+    /// The next response may differ, but no waiting request needs to be woken.
     Offsets,
     /// This many more bytes are readable.
     Records(usize),
 }
 
 impl Change {
-    /// Lets each waiting request look again, however many bytes it lacks.
+    /// Wakes every waiting request, however many bytes it still needs.
     const ANY: Self = Self::Records(usize::MAX);
 
-    /// Returns the change for new records. Records from before the start were never counted, so 0 stands for
-    /// an unknown size.
+    /// Returns the change for new records. Records from before startup were never counted, so 0 means that
+    /// the size is unknown.
     fn records(bytes: usize) -> Self {
         if bytes == 0 { Self::ANY } else { Self::Records(bytes) }
     }
@@ -77,7 +77,7 @@ pub(crate) struct Wakeup {
 }
 
 impl Wakeup {
-    /// For changes other than new records, such as a failed log dir.
+    /// For changes other than new records, such as a failed log directory.
     const ALL: Self = Self { followers: Change::ANY, consumers: Change::ANY };
 
     /// Returns the wakeup for a new view. `appended` is the number of bytes after the old log end, and
@@ -94,7 +94,7 @@ impl Wakeup {
         } else {
             Change::None
         };
-        // The short marker of a transaction shows all records that the transaction has held back.
+        // A marker is small, but it makes all records readable that its transaction has held back.
         let ends_transaction = before.last_stable_offset < before.high_watermark
             && view.last_stable_offset > before.last_stable_offset;
         let without_appends = View { log_end: view.log_end.min(before.log_end), ..*view };
@@ -117,7 +117,7 @@ impl Replica {
         self.waiters.consumers.wake(self, wakeup.consumers);
     }
 
-    /// Lets all waiting requests look again.
+    /// Wakes all waiting requests, so that they check the replica again.
     pub(crate) fn wake_all(&self) {
         self.wake(Wakeup::ALL);
     }
@@ -130,8 +130,9 @@ impl Replica {
         self.waiters.consumers.wake(self, Change::ANY);
     }
 
-    /// Reports later changes of this replica to a session's `slot`. `mark` is from the session's latest
-    /// [`Changes::take`]. Read the replica after this call, or a change in between is missed.
+    /// Subscribes a session's `slot` to later changes of this replica. `mark` is from the session's latest
+    /// [`Changes::take`]. Read the replica only after this call, because a change in between would otherwise
+    /// be missed.
     pub fn report_to(self: &Arc<Self>, changes: &Arc<Changes>, slot: usize, mark: Mark) {
         self.sessions(changes.is_for_follower()).add(self, changes, slot, mark);
     }
@@ -143,9 +144,9 @@ impl Replica {
 }
 
 impl LongPoll {
-    /// Counts the bytes that become readable in `replica` after the view `seen`. Returns false if the replica
-    /// has changed since `seen`: new records, a download, another leader, its removal or a failed log dir.
-    /// Then the caller must read again instead of waiting.
+    /// Registers this poll for the bytes that become readable in `replica` after the view `seen`. Returns
+    /// false if the replica has already changed since `seen`: by new records, a download, a new leader, its
+    /// removal or a failed log directory. The caller must then read again instead of waiting.
     #[must_use]
     pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
         replica.waiters.of(follower).polls.register(self.waiter());

@@ -1,4 +1,8 @@
-//! Reports to the controller which log dirs hold this broker's replicas (AssignReplicasToDirs, KIP-858).
+//! Reports to the controller which log directories hold this broker's replicas (AssignReplicasToDirs,
+//! KIP-858).
+//!
+//! A replica also uses this request to leave the ISR and mark itself ineligible for leadership, by reporting
+//! a special directory id that counts as offline. It becomes eligible again by reporting its real directory.
 
 use std::sync::{Arc, OnceLock, Weak, atomic::Ordering};
 
@@ -21,7 +25,7 @@ const MAX_REPLICAS: usize = 2_250;
 /// Wait before a retry.
 const BACKOFF: Backoff = Backoff::from_millis(50, 10_000);
 
-/// Dirs that the controller does not know yet.
+/// Assignments that the controller does not know yet.
 #[derive(Default)]
 struct Pending {
     /// For later requests.
@@ -31,7 +35,7 @@ struct Pending {
 }
 
 impl Pending {
-    /// Queues a replica's dir. False if the same dir is already queued or in the current request.
+    /// Queues an assignment. False if the same one is already queued or in the current request.
     fn add(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
         if self.queued.get(&id).or(self.sent.get(&id)) == Some(&dir) {
             return false;
@@ -40,16 +44,16 @@ impl Pending {
         true
     }
 
-    /// Queues a replica's dir even if the current request has it. False if the same dir is already queued.
+    /// Queues an assignment even if the current request has it. False if the same one is already queued.
     ///
-    /// The controller may have handled that request already, and after it an older one that had timed out.
-    /// No later image would then cause another report.
+    /// The controller may already have handled the current request, followed by an older one that had timed
+    /// out and that undid it. No later image would then trigger another report.
     fn add_again(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
         self.queued.insert(id, dir) != Some(dir)
     }
 
-    /// Fills the next request. `assigned` returns the dir in the metadata; `None` for deleted partitions.
-    /// Returns the dirs that need no request, because the metadata already has them.
+    /// Fills the next request. `assigned` returns the directory in the metadata, or `None` for a deleted
+    /// partition. Returns the assignments that need no request, because the metadata already has them.
     fn fill_request(&mut self, assigned: impl Fn(TopicPartitionId) -> Option<Uuid>) -> ReplicaDirs {
         let mut known = ReplicaDirs::new();
         while self.sent.len() < MAX_REPLICAS
@@ -64,7 +68,8 @@ impl Pending {
         known
     }
 
-    /// Ends the current request. Failed dirs are queued again, unless a newer dir of the replica is queued.
+    /// Ends the current request. Failed assignments are queued again, unless a newer one is queued for the
+    /// same replica.
     fn finish_request(&mut self, failed: ReplicaDirs) {
         self.sent.clear();
         for (id, dir) in failed {
@@ -73,11 +78,11 @@ impl Pending {
     }
 }
 
-/// Reports log dirs, one request at a time.
+/// Sends assignments to the controller, one request at a time.
 pub(crate) struct Assignments {
     registry: Arc<Registry>,
     pending: Mutex<Pending>,
-    /// Number of dirs that the controller does not know yet.
+    /// Number of assignments that the controller does not know yet.
     left: watch::Sender<usize>,
     /// Wakes the task when there is something to send.
     signal: Arc<Notify>,
@@ -107,7 +112,8 @@ impl Assignments {
         self.signal.notify_one();
     }
 
-    /// True if the controller must know the dir of a replica. Old metadata versions have no dirs.
+    /// True if the controller must know the directory of each replica. Old metadata versions do not record
+    /// directories.
     pub(crate) fn are_required(&self) -> bool {
         self.task.get().is_some() && self.has_dirs()
     }
@@ -130,9 +136,9 @@ impl Assignments {
         }
     }
 
-    /// Reports the dir of a replica's log, or that the replica has withdrawn.
+    /// Reports the directory of a replica's log, or that the replica is ineligible.
     pub(crate) fn report(&self, replica: &Replica) {
-        // The dir is read under the lock, so that the last report has the last state.
+        // The directory is read under the lock, so that the last report reflects the latest state.
         let add = |pending: &mut Pending| {
             replica.reported_dir().is_some_and(|dir| pending.add_again(replica.id(), dir))
         };
@@ -141,7 +147,7 @@ impl Assignments {
         }
     }
 
-    /// Adds or removes a reason for a replica's withdrawal, and reports a change.
+    /// Adds or removes a reason why a replica is ineligible, and reports any change.
     pub(crate) fn set_withdrawn(&self, replica: &Replica, reason: Withdrawal, applies: bool) {
         let before = match applies {
             true => replica.withdrawals.fetch_or(reason as u8, Ordering::AcqRel),
@@ -152,22 +158,22 @@ impl Assignments {
         }
     }
 
-    /// True if the controller has accepted all reports, and thereby all withdrawals.
+    /// True if the controller has accepted all reports, and therefore knows of all ineligible replicas.
     pub(crate) fn are_confirmed(&self) -> bool {
         self.are_required() && *self.left.borrow() == 0
     }
 
-    /// Waits until the controller knows the dirs of all replicas.
+    /// Waits until the controller knows the directories of all replicas.
     pub(crate) async fn finished(&self) {
         // Fails only if the sender is dropped, and `self` holds it.
         let _ = self.left.subscribe().wait_for(|left| *left == 0).await;
     }
 
-    /// Returns the dirs for the next request.
+    /// Returns the assignments for the next request.
     fn next_request(&self) -> ReplicaDirs {
         let (known, sent) = self.update(|pending| {
-            // The image is read under the lock. If a newer image has another dir, `assign` then queues this
-            // broker's dir again.
+            // The image is read under the lock. If a newer image has a different directory, `assign` then
+            // queues this broker's directory again.
             let known = pending.fill_request(|id| self.registry.assigned_dir(id));
             (known, pending.sent.clone())
         });
@@ -175,7 +181,7 @@ impl Assignments {
         sent
     }
 
-    /// Lets a move to `dir` complete, because the controller knows the new dir.
+    /// Allows a move to `dir` to complete, because the controller knows the new directory.
     fn confirm(&self, id: TopicPartitionId, dir: Uuid) {
         let future = self
             .registry
@@ -186,7 +192,7 @@ impl Assignments {
         }
     }
 
-    /// Processes a response. True if some dirs must be sent again.
+    /// Processes a response. Returns true if some assignments must be sent again.
     fn finish(
         &self,
         mut sent: ReplicaDirs,
@@ -221,7 +227,8 @@ impl Assignments {
     }
 }
 
-/// Sends requests until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
+/// Sends requests until stopped. Holds no strong reference while it waits, because that would keep the log
+/// directories locked.
 async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
     let mut backoff = BACKOFF;
     loop {
@@ -259,7 +266,7 @@ mod tests {
         let b = Uuid::from_u128(2);
         assert!(pending.add(id(0), a) && pending.add(id(1), a));
         assert!(!pending.add(id(0), a));
-        // The cluster knows the dir of partition 0.
+        // The metadata already has the directory of partition 0.
         let known = pending.fill_request(|partition| Some(if partition == id(0) { a } else { b }));
         assert_eq!(
             (known, &pending.sent),
@@ -268,7 +275,7 @@ mod tests {
         assert!(!pending.add(id(1), a));
         assert!(pending.add(id(0), a), "the next image has another dir");
         assert!(pending.add(id(1), b));
-        // The request failed, and partition 1 has a newer dir.
+        // The request fails, and partition 1 has a newer assignment.
         pending.finish_request(ReplicaDirs::from([(id(1), a)]));
         assert_eq!(pending.fill_request(|_| Some(Uuid::nil())), ReplicaDirs::new());
         assert_eq!(pending.sent, ReplicaDirs::from([(id(0), a), (id(1), b)]));

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the contents of each log dir.
+//! The contents (DescribeLogDirs) and the health of each log directory.
 
 use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
 
@@ -12,22 +12,22 @@ use crate::{
     settings::is_cordoned,
 };
 
-/// An online log dir.
+/// An online log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedDir {
-    /// Path of the dir.
+    /// Path of the directory.
     pub path: PathBuf,
-    /// The dir's logs and future logs, sorted by name.
+    /// The logs and future logs in the directory, sorted by name.
     pub logs: Vec<DescribedLog>,
     /// Size of the volume in bytes; `None` if the system does not report it.
     pub total_bytes: Option<u64>,
     /// Free space of the volume in bytes.
     pub usable_bytes: Option<u64>,
-    /// True if the dir gets no new replicas (KIP-1066).
+    /// True if the directory gets no new replicas (KIP-1066).
     pub is_cordoned: bool,
 }
 
-/// A log in a log dir.
+/// A log in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedLog {
     /// The log's partition.
@@ -36,34 +36,34 @@ pub struct DescribedLog {
     pub size: u64,
     /// Number of missing offsets: up to the high watermark, or for a future log up to the current log's end.
     pub lag: i64,
-    /// True for a future log, which will replace the log in another dir.
+    /// True for a future log, which will replace the log in another directory.
     pub is_future: bool,
 }
 
-/// Health of an online log dir. Counts begin at the start of the process.
+/// Health of an online log directory. All counters start at 0 when the process starts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirStatus {
-    /// Path of the dir.
+    /// Path of the directory.
     pub path: PathBuf,
     /// Size of the volume and its free space in bytes; `None` if they are not known.
     pub space: Option<(u64, u64)>,
     /// True if producers are refused because the disk is full.
     pub is_full: bool,
-    /// True if the disk does not answer.
+    /// True if the disk does not respond.
     pub hangs: bool,
     /// Number and total duration of the slow calls of each kind.
     pub slow_calls: [(DiskCall, (u64, Duration)); DiskCall::ALL.len()],
-    /// Verified share of the scrub's present pass, from 0 to 1. It stays 1 until the next pass.
+    /// Progress of the current scrub pass, from 0 to 1. It stays at 1 until the next pass begins.
     pub scrub_progress: f64,
     /// Bytes that the scrub has verified.
     pub scrubbed_bytes: u64,
     /// Passes that the scrub has completed.
     pub scrub_passes: u64,
-    /// Seconds for which the scrub, compaction and reads of backlogs have left the disk to current traffic.
+    /// Seconds for which the scrub, compaction and backlog reads have paused in favor of client traffic.
     pub rested_seconds: f64,
-    /// Damaged ranges that were found.
+    /// Number of corrupt ranges that were found.
     pub damage_found: u64,
-    /// Damaged ranges that were repaired or deleted.
+    /// Number of corrupt ranges that were repaired or deleted.
     pub damage_repaired: u64,
     /// Replicas whose repair is not complete.
     pub damaged_replicas: usize,
@@ -90,7 +90,7 @@ impl DirStatus {
     }
 }
 
-/// Describes the online log dirs, in the order of `log.dirs`. `wanted` picks the partitions.
+/// Describes the online log directories, in the order of `log.dirs`. `wanted` selects the partitions.
 pub(crate) fn describe(
     dirs: &Dirs,
     registry: &Registry,

@@ -1,9 +1,9 @@
-//! Moves replicas to other log dirs of this broker (KIP-113).
+//! Moves replicas between the log directories of this broker (KIP-113).
 //!
-//! One thread copies all moving logs. Each copy is a future log in the new dir, named as in Kafka. So a move
-//! continues after a restart. When the copy has caught up, the controller must assign the new dir. Then the
-//! copy replaces the log under the replica's lock, and the old log is deleted. If that fails, the log stays
-//! where it was.
+//! One thread copies each moving log to a future log in the new directory. Future logs are named as in Kafka,
+//! and a move continues after a restart. When the copy has caught up and the controller has assigned the new
+//! directory, the copy replaces the log under the replica's lock, and the old log is deleted. If that fails,
+//! the log stays where it was.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -27,10 +27,10 @@ use crate::{
 const RETRY: Duration = Duration::from_millis(20);
 /// Longest pause between two copies. At very low rate limits, this pause is too short to keep the limit.
 const MAX_PAUSE_MS: u64 = 60_000;
-/// Sleep while no replica moves. The next move ends it.
+/// Sleep time while no replica is moving. A new move wakes the thread early.
 const IDLE: Duration = Duration::from_secs(3_600);
 
-/// The replicas that move, and the thread that copies them.
+/// The replicas that are moving, and the thread that copies them.
 pub(crate) struct Moves {
     registry: Arc<Registry>,
     assignments: Arc<Assignments>,
@@ -51,7 +51,7 @@ impl Moves {
         Self { registry, assignments, replicas: Mutex::default(), worker: Worker::default() }
     }
 
-    /// Returns the replicas that move now.
+    /// Returns the replicas that are currently moving.
     pub(crate) fn list(&self) -> Vec<Arc<Replica>> {
         self.replicas.lock().clone()
     }
@@ -75,11 +75,11 @@ impl Moves {
             }
         });
         self.replicas.lock().push(Arc::clone(replica));
-        // Ring before the thread starts. A later ring could end the first pause for the rate limit.
+        // Wake before the thread starts, because a later wakeup could cut its first throttling pause short.
         self.wake();
         let moves = Arc::clone(self);
         if let Err(error) = self.worker.start("replica-alter-log-dirs", move || moves.run()) {
-            tracing::warn!(%error, "Replicas do not move between log dirs: no thread could be started");
+            tracing::warn!(%error, "Cannot start the thread that moves replicas between log directories");
         }
     }
 
@@ -94,7 +94,7 @@ impl Moves {
             future.dir.remove(log);
         }
         tracing::debug!("{}: the move to log dir {} is cancelled", replica.name, future.dir.path().display());
-        // The controller may have assigned the new dir already.
+        // The controller may have assigned the new directory already, so report the current one.
         if future.asked.load(Ordering::Acquire) {
             let place = replica.place();
             let dir = if place.dir.is_offline() { Some(directory::LOST) } else { place.dir.id() };
@@ -151,12 +151,13 @@ impl Moves {
             return Step::Waiting;
         }
         if replica.has_lost_records() || replica.is_withdrawn() {
-            // A copy would hide the loss from the next start, and its new dir would end the withdrawal.
+            // A copy would hide the data loss from the next startup, and assigning its directory would make
+            // the replica eligible again.
             return Step::Waiting;
         }
         if cleaning {
-            // The compaction ends soon, and no other begins during the move. A copy made now could keep
-            // records that the compaction removes.
+            // The compaction has been told to abort, and no other begins during the move. A copy made now
+            // could keep records that the compaction removes.
             return Step::Waiting;
         }
         match future.copy(&place.reader, chunk) {
@@ -171,8 +172,8 @@ impl Moves {
         Step::Waiting
     }
 
-    /// True if the controller has assigned the new dir, or need not. Otherwise asks the controller to assign
-    /// it.
+    /// True if the controller has assigned the new directory, or if no assignment is needed. Otherwise
+    /// requests the assignment.
     fn is_assigned(&self, replica: &Replica, future: &FutureLog) -> bool {
         let Some(dir) = future.dir.id() else { return true };
         if !self.assignments.are_required() {

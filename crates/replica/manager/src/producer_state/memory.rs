@@ -1,4 +1,4 @@
-//! Keeps the producers of all partitions within the memory for the state of clients (ADR 0054).
+//! Keeps the producer state of all partitions within the memory pool for client state (ADR 0054).
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use ottla_types::Clock;
 
 use crate::ReplicaOptions;
 
-/// Counts tables of producers, and expires idle producers early while memory is short.
+/// Tracks the memory of producer tables, and expires idle producers early while memory is low.
 #[derive(Clone)]
 pub(crate) struct ProducerMemory {
     pub(crate) shared: Arc<StateMemory>,
@@ -23,18 +23,19 @@ impl ProducerMemory {
         Self { shared: Arc::clone(&options.state_memory), retry_ms, clock }
     }
 
-    /// Returns memory with the same limit for tables that are being loaded. Their replicas count them later.
+    /// Returns a separate pool with the same limit, for tables that are being loaded. Their replicas add them
+    /// to the real pool later.
     pub(crate) fn for_loading(&self) -> Self {
         Self { shared: StateMemory::new(self.shared.limit()), ..self.clone() }
     }
 
-    /// Returns an empty holding for one table.
+    /// Returns a handle that tracks the memory of one table, initially 0.
     pub(crate) fn holding(&self) -> Holding {
         self.shared.holding(StateKind::Producers)
     }
 
-    /// Counts a table after a change. A log with many past producers fills the memory within seconds, so its
-    /// table cannot wait for the periodic expiry.
+    /// Updates the memory usage of a table after a change, and shrinks the table if necessary. This cannot
+    /// wait for the periodic expiry, because a log with many past producers fills the pool within seconds.
     pub(crate) fn count(&self, producers: &mut ProducerTable, holding: &mut Holding) {
         holding.set(producers.memory());
         if producers.has_grown() {
@@ -42,7 +43,7 @@ impl ProducerMemory {
         }
     }
 
-    /// Expires the oldest producers of a table for as long as memory is short.
+    /// Expires the oldest producers of a table for as long as memory is low.
     pub(crate) fn shrink(&self, producers: &mut ProducerTable, holding: &mut Holding) {
         while holding.must_shrink() && producers.expire_oldest(self.clock.earliest(), self.retry_ms) {
             holding.set(producers.memory());

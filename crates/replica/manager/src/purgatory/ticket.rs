@@ -1,4 +1,6 @@
-//! Tickets, which tell when an append may be acknowledged.
+//! Pending acknowledgements. An append with acks=all may have to wait for replication, for a sync, or for
+//! both. The request holds a [`Ticket`], and the threads that finish these steps count them down on the
+//! shared [`Pending`].
 
 use std::{
     future::poll_fn,
@@ -18,7 +20,7 @@ const PENDING: i32 = i32::MIN;
 /// An append that is not acknowledged yet. Any thread can complete it.
 #[derive(Debug)]
 pub(crate) struct Pending {
-    /// [`PENDING`], or the error code of the answer.
+    /// [`PENDING`], or the error code of the response.
     result: AtomicI32,
     /// Number of steps left: replication, sync.
     remaining: AtomicU8,
@@ -37,7 +39,7 @@ impl Pending {
         })
     }
 
-    /// Notes that the in-sync replicas have the append.
+    /// Records that all in-sync replicas have the append.
     pub(crate) fn set_replicated(&self) {
         self.replicated.store(true, Ordering::Release);
     }
@@ -49,7 +51,7 @@ impl Pending {
         }
     }
 
-    /// Completes the ticket with this code. The first result counts.
+    /// Completes the acknowledgement with this code. Only the first result counts.
     pub(crate) fn fail(&self, code: ErrorCode) {
         let done =
             self.result.compare_exchange(PENDING, i32::from(code.0), Ordering::AcqRel, Ordering::Acquire);
@@ -66,13 +68,13 @@ impl Pending {
     }
 }
 
-/// Tells when an append may be acknowledged.
+/// A pending acknowledgement, which becomes ready when the append may be acknowledged or has failed.
 #[derive(Debug)]
 #[must_use = "acks=all may be answered only when its ticket is ready"]
 pub struct Ticket(pub(crate) Option<Arc<Pending>>);
 
 impl Ticket {
-    /// A ticket that is ready.
+    /// An acknowledgement that has already succeeded.
     pub const DONE: Self = Self(None);
 
     pub(crate) fn failed(code: ErrorCode) -> Self {
@@ -99,17 +101,17 @@ impl Ticket {
                 return Poll::Ready(code);
             }
             pending.waker.register(cx.waker());
-            // The ticket may have been completed before the waker was registered.
+            // The result may have been set before the waker was registered.
             pending.result().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
 
-    /// Waits for all `tickets`. Returns their results, and `REQUEST_TIMED_OUT` for appends that the in-sync
-    /// replicas do not have after `timeout`. As in Kafka, the timeout does not limit the disk of this broker.
+    /// Waits for all `tickets`, and returns their results. An append that is not replicated within `timeout`
+    /// gets `REQUEST_TIMED_OUT`. As in Kafka, the timeout does not apply to this broker's own disk.
     ///
-    /// The last ticket is awaited first. Tickets of one partition complete in order, so the task wakes only
-    /// once.
+    /// The acknowledgements of one partition complete in order, so the last one is awaited first, and the
+    /// task wakes only once.
     pub async fn wait_all(tickets: &[Self], timeout: Duration) -> Vec<ErrorCode> {
         if tickets.iter().any(|ticket| ticket.ready().is_none()) {
             let all = async {

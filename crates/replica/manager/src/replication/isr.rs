@@ -1,7 +1,8 @@
-//! In-sync replica sets that this broker's leaders propose to the controller (AlterPartition, KIP-497).
+//! Sends the ISR changes that this broker's leaders propose to the controller (AlterPartition, KIP-497).
 //!
-//! One request at a time carries all proposals. [`InSync`] stores only which partitions have a proposal. It
-//! reads the proposals when it writes the request, because they may have changed.
+//! There is one request in flight at a time, which carries all proposals. [`InSync`] stores only which
+//! partitions have a proposal, and reads the proposals when it builds the request, because they may have
+//! changed in the meantime.
 
 mod leaders;
 
@@ -77,27 +78,28 @@ impl InSync {
         self.signal.notify_one();
     }
 
-    /// Lets the leaders in a dir propose smaller in-sync sets if followers lag.
+    /// Makes the leaders in a log directory propose to shrink the ISR if followers lag.
     pub(crate) fn check_lag(&self, dir: &Dir, now: Millis) {
         if !self.proposals.lock().is_empty() {
-            // Proposals of a stalled disk were left for later.
+            // Retry the proposals that were postponed because of a stalled disk.
             self.signal.notify_one();
         }
         for replica in self.leaders().into_iter().filter(|replica| replica.place().dir.number == dir.number) {
-            // The contents of a failed dir are unknown, so the controller decides who is in sync.
+            // The contents of a failed directory are unknown, so the controller decides who is in sync.
             if !replica.is_offline() && replica.on_deadline(now) {
                 self.propose(replica.id());
             }
         }
     }
 
-    /// Removes and returns the proposals that still wait for an answer.
+    /// Removes and returns the proposals that are ready to be sent.
     pub(crate) fn take(&self) -> Vec<(TopicPartitionId, IsrProposal)> {
         let waiting = std::mem::take(&mut *self.proposals.lock());
         waiting.into_iter().filter_map(|id| Some((id, self.sendable(id)?))).collect()
     }
 
-    /// Returns a leader's proposal. If it needs a sync, starts that and leaves the proposal for later.
+    /// Returns a leader's proposal. If the log must be synced first, starts the sync and postpones the
+    /// proposal.
     fn sendable(&self, id: TopicPartitionId) -> Option<IsrProposal> {
         let replica = self.unlocked(id)?;
         let (proposal, awaited) = replica
@@ -119,8 +121,8 @@ impl InSync {
         None
     }
 
-    /// Returns a replica, unless a stalled disk keeps it locked. Its proposal then waits, so that others need
-    /// not.
+    /// Returns a replica, unless a stalled disk keeps it locked. In that case, its proposal is postponed so
+    /// that it does not delay the others.
     fn unlocked(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
         let replica = self.registry.by_id(id)?;
         if replica.with_unless(DiskState::Stalls, |_| ()).is_none() {
@@ -130,16 +132,16 @@ impl InSync {
         Some(replica)
     }
 
-    /// Passes the controller's answers to the leaders. Logs one line for all changes, and one for all
-    /// refusals.
+    /// Passes the controller's responses to the leaders. Logs one line for all changes, and one for all
+    /// rejections.
     pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrAnswer)>) {
         let mut changed = FirstFew::default();
         let mut refused = FirstFew::default();
         for (id, asked, answer) in answers {
             let Some(replica) = self.unlocked(id) else { continue };
             match &answer {
-                // The leader has only reported a sync, or the end of its recovery. All partitions may do
-                // that.
+                // The ISR is unchanged: the leader has only reported a sync or the end of its recovery. This
+                // is not logged, because it can happen for all partitions.
                 IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
                 IsrAnswer::Decided { isr, .. } => {
                     changed.push(format_args!("{} {isr:?}", replica.name));
@@ -185,7 +187,8 @@ impl InSync {
     }
 }
 
-/// Sends proposals until stopped. Keeps no strong reference while it waits, so that log dirs can be unlocked.
+/// Sends proposals until stopped. Holds no strong reference while it waits, because that would keep the log
+/// directories locked.
 async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
     loop {
         let Some(strong) = in_sync.upgrade() else { return };

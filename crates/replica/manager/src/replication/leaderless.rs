@@ -11,10 +11,10 @@ use tokio::sync::Notify;
 
 use crate::{DiskState, registry::Registry};
 
-/// Time without a leader after which the log explains the wait, in ms.
+/// Time in milliseconds without a leader after which the broker logs a warning that explains why.
 const WARN_AFTER_MS: i64 = 10_000;
 
-/// Number of partitions whose logs that explanation describes.
+/// Maximum number of partitions that are logged individually with that warning.
 const LOGGED_WAITS: usize = 100;
 
 /// A replica whose partition has no leader.
@@ -22,14 +22,14 @@ const LOGGED_WAITS: usize = 100;
 pub struct WaitingReplica {
     /// The partition.
     pub name: TopicPartition,
-    /// The brokers of its replicas that are out of service.
+    /// The brokers that have a replica of the partition but are not active.
     pub absent: Vec<NodeId>,
-    /// The extent of this broker's log, as in `ends before offset 120`. Its election gives up all other
-    /// records.
+    /// The extent of this broker's log, such as `ends before offset 120`. Electing this replica would discard
+    /// all other records.
     pub log: String,
 }
 
-/// The partitions of this broker that have no leader, and other replicas or a closed log.
+/// This broker's partitions without a leader, if they have other replicas or a closed log.
 pub(crate) struct Leaderless {
     registry: Arc<Registry>,
     waiting: Mutex<Waiting>,
@@ -39,7 +39,7 @@ pub(crate) struct Leaderless {
 #[derive(Default)]
 struct Waiting {
     partitions: BTreeSet<TopicPartitionId>,
-    /// Time of the warning. `None` after it.
+    /// Time at which the warning is due. `None` once it has been logged.
     warn_at: Option<Millis>,
 }
 
@@ -48,7 +48,7 @@ impl Leaderless {
         Self { registry, waiting: Mutex::default(), added: Notify::new() }
     }
 
-    /// Notes partitions that have lost their leaders. The registry must have their replicas.
+    /// Adds partitions that have lost their leaders. Their replicas must already be in the registry.
     pub(crate) fn add(&self, partitions: Vec<TopicPartitionId>) {
         if partitions.is_empty() {
             return;
@@ -70,7 +70,7 @@ impl Leaderless {
         self.waiting.lock().partitions.retain(|id| {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
             let Some(replica) = replica else { return false };
-            // The heartbeat must not wait for a disk. A later one has this report.
+            // The heartbeat must not wait for a disk, so a later heartbeat carries this report.
             let report = replica.peek_unless(DiskState::Stalls, |owned| owned.partition.report());
             let Some(report) = report else { return true };
             report.map(|report| reports.push((*id, report))).is_some()
@@ -107,10 +107,10 @@ impl Leaderless {
             tracing::info!("{name} has no leader. Its log on this broker {log}. Absent brokers: {absent:?}");
         }
         tracing::warn!(
-            "Partitions without a leader: {}, such as {name}, whose log on this broker {log}. No available replica \
-             is known to have all committed records. Absent brokers: {absent:?}. Start any that you can, or restore lost files. \
-             If that is impossible, `{UNCLEAN_ELECTION_COMMAND}` elects the best available replica, and gives up \
-             the records that it lacks",
+            "Partitions without a leader: {}, such as {name}, whose log on this broker {log}. No available \
+             replica is known to have all committed records. Absent brokers: {absent:?}. Start any that you \
+             can, or restore lost files. If that is impossible, `{UNCLEAN_ELECTION_COMMAND}` elects the best \
+             available replica, and discards the records that it lacks",
             waiting.len(),
         );
     }

@@ -20,7 +20,8 @@ const ONE: AppendOptions<'static> =
 /// A `replica.lag.time.max.ms` that does not end during a test.
 const LONG_LAG_MS: i64 = 3_600_000;
 
-/// Returns a cluster whose follower 2 lacks `batches` of `bytes` in each partition. It is cut off.
+/// Returns a cluster in which follower 2 is isolated and lacks `batches` batches of `bytes` bytes in each
+/// partition.
 fn lagging(partitions: i32, batches: usize, bytes: usize) -> Arc<Cluster> {
     let cluster = Cluster::start(2, partitions, LONG_LAG_MS);
     cluster.cut(2, 1, true);
@@ -77,10 +78,10 @@ async fn appends_partitions_of_one_response_side_by_side() {
     assert_eq!(*gate.passed.lock(), [true, true]);
 }
 
-/// Stops the thread that wakes it, until a condition holds.
+/// A waker that blocks the thread that wakes it until a condition holds.
 struct Gate {
     is_open: Box<dyn Fn() -> bool + Send + Sync>,
-    /// For each stopped thread, false if it has given up.
+    /// For each blocked thread, true if the gate opened and false if the wait timed out.
     passed: Mutex<Vec<bool>>,
 }
 

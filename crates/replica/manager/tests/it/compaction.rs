@@ -1,4 +1,5 @@
-//! Compacts logs between appends, deletions and restarts, and compares them with a map.
+//! Compacts logs between appends, deletions and restarts, and compares the result with a map of the latest
+//! values.
 
 mod cleaner;
 
@@ -265,7 +266,7 @@ fn cleaning_goes_on_when_its_rate_is_raised() {
     assert!(read_all(&replica).len() < 15);
 }
 
-/// Consumers may have committed offsets there.
+/// Consumers may have committed offsets within the emptied segments.
 #[test]
 fn retention_keeps_segments_that_compaction_emptied() {
     let node = Node::new();
@@ -337,7 +338,7 @@ fn keeps_keys_deleted_when_a_topic_is_created_again() {
     }
 }
 
-/// Small batches can have records that are too large to read.
+/// A small compressed batch can contain a record that is too large to decompress.
 #[test]
 fn cleans_other_batches_when_a_record_is_too_large() {
     let node = Node::new();

@@ -1,4 +1,4 @@
-//! Several log dirs: moves between them, failures, and reports to the controller.
+//! Several log directories: moves between them, failures, and reports to the controller.
 
 mod closed;
 mod compacted;
@@ -42,12 +42,12 @@ use crate::support::{TestClock, batch};
 const ONE: AppendOptions<'static> =
     AppendOptions { acks: 1, origin: Origin::Client, version: 9, frame: None, leader_epoch: None };
 const TOPIC: Uuid = Uuid::from_u128(77);
-/// Id of the dir `a`.
+/// Id of the directory `a`.
 const A: Uuid = Uuid::from_u128(1000);
-/// Id of the dir `b`.
+/// Id of the directory `b`.
 const B: Uuid = Uuid::from_u128(1001);
 
-/// A broker with the dirs `a` and `b`.
+/// A broker with the log directories `a` and `b`.
 struct Node {
     temporary: tempfile::TempDir,
     clock: Arc<TestClock>,
@@ -55,7 +55,7 @@ struct Node {
 }
 
 impl Node {
-    /// Returns a broker with a topic `t`. The controller does not know the dirs of its partitions.
+    /// Returns a broker with a topic `t`. The controller does not know the directories of its partitions.
     fn new(partitions: i32) -> Self {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         for (name, id) in [("a", A), ("b", B)] {
@@ -91,7 +91,7 @@ impl Node {
         self.image.lock().apply(&Fact::at_level(record, 27));
     }
 
-    /// Lets the controller assign a dir to a partition.
+    /// Lets the controller assign a directory to a partition.
     fn assigned(&self, number: i32, dir: Uuid) {
         self.change(
             PartitionChangeRecord::default()
@@ -140,7 +140,7 @@ impl Node {
         Arc::into_inner(manager).expect("the threads that held it have ended");
     }
 
-    /// Returns the names of the partitions' directories in a dir, without their unique parts.
+    /// Returns the names of the partition directories in a log directory, without their unique ids.
     fn names(&self, dir: &str) -> Vec<String> {
         let entries = fs::read_dir(self.path(dir)).expect("lists");
         let names = entries.map(|entry| entry.expect("lists").file_name().to_string_lossy().into_owned());
@@ -293,7 +293,7 @@ fn uses_the_future_log_when_the_log_is_gone() {
     Node::kill(manager);
     let copy = format!("t-0.{}-future", "0123456789abcdef".repeat(2));
     fs::rename(node.path("a").join("t-0"), node.path("b").join(copy)).expect("renames");
-    // The future log is not used while the log may be in an offline dir.
+    // The future log is not used while the log may be in an offline directory.
     node.assigned(0, A);
     let manager = node.start_with(&["b"], |options| options.offline_dirs = vec![node.path("a")]);
     assert!(manager.by_name(&name(0)).is_none());
@@ -340,7 +340,7 @@ fn keeps_a_future_log_as_stray_when_its_topic_is_gone() {
     manager.close(1).expect("closes");
 }
 
-/// Makes a dir fail at the next append.
+/// Makes a log directory fail at the next append.
 fn pull(node: &Node, dir: &str, partition: &str) {
     fs::rename(node.path(dir).join(partition), node.temporary.path().join("gone")).expect("renames");
 }
@@ -368,7 +368,7 @@ fn serves_other_dirs_when_one_fails() {
     assert_eq!(manager.alter_log_dir(&name(0), &node.text("b")), Err(ErrorCode::KAFKA_STORAGE_ERROR));
     assert_eq!(manager.alter_log_dir(&name(1), &node.text("a")), Err(ErrorCode::KAFKA_STORAGE_ERROR));
     assert_eq!(manager.describe_dirs(|_| true).len(), 1);
-    // New partitions go to the online dir, unless their log may be in the offline one.
+    // New partitions go to the online directory, unless their log may be in the offline one.
     node.add(2);
     node.add(3);
     node.assigned(3, A);
@@ -396,7 +396,7 @@ fn starts_without_a_dir_that_cannot_be_loaded() {
     manager.close(1).expect("closes the online dir");
 }
 
-/// A missing segment would not take the dir of a running broker offline.
+/// Unlike a dangling link, a segment that is simply missing would not take the directory offline.
 #[test]
 fn takes_a_dir_offline_when_a_segment_is_a_dangling_link() {
     let node = Node::new(2);
@@ -439,7 +439,7 @@ fn places_replicas_by_request_or_by_number_of_logs() {
     manager.close(1).expect("closes");
 }
 
-/// A controller that records the reported dirs. It refuses requests while `refuses` is set.
+/// A controller that records the reported directories. It refuses requests while `refuses` is set.
 #[derive(Clone, Default)]
 struct TestController {
     dirs: Arc<Mutex<Vec<(i32, Uuid)>>>,
@@ -501,7 +501,7 @@ impl TestController {
         manager.set_broker_epoch(5);
     }
 
-    /// Returns the last reported dir of each partition.
+    /// Returns the last reported directory of each partition.
     fn take_last(&self) -> BTreeMap<i32, Uuid> {
         std::mem::take(&mut *self.dirs.lock()).into_iter().collect()
     }
@@ -513,7 +513,7 @@ impl TestController {
     }
 }
 
-/// Creates a damaged log.
+/// Creates a corrupt log.
 fn damage(node: &Node, dir: &str, partition: &str) {
     let log = node.path(dir).join(partition);
     fs::create_dir(&log).expect("creates");
@@ -546,11 +546,11 @@ fn stores_no_epoch_while_cluster_needs_a_damaged_log() {
                 .with_eligible_leader_replicas(Some(elr)),
         );
     };
-    // The damaged replica is in sync, then it is an eligible leader.
+    // The corrupt replica is first in the ISR, and then in the ELR.
     ends_with(-1);
     leaves(vec![1]);
     ends_with(-1);
-    // The cluster no longer counts on the damaged replica.
+    // The cluster no longer counts on the corrupt replica.
     leaves(Vec::new());
     ends_with(epoch);
     // Without a current image, the broker cannot know that.
@@ -568,7 +568,8 @@ async fn reports_dirs_and_lost_replicas_to_the_controller() {
     manager.dirs_assigned().await;
     assert!(manager.by_name(&name(2)).is_none(), "damaged");
     assert_eq!(controller.take(), [(0, A), (1, B), (2, directory::LOST)]);
-    // When dir `a` fails, the controller knows the dir of partition 0 but not that of partition 3.
+    // When directory `a` fails, the controller knows the directory of partition 0 but not that of partition
+    // 3.
     for (number, dir) in [(0, A), (1, B), (2, directory::LOST)] {
         node.assigned(number, dir);
     }
@@ -663,7 +664,7 @@ fn copied_to_b(node: &Node) -> (Arc<ReplicaManager>, TestController) {
     (manager, controller)
 }
 
-/// Checks that dir `b` fails when the copy replaces the log, and that the log stays complete in `a`.
+/// Checks that directory `b` fails when the copy replaces the log, and that the log stays complete in `a`.
 async fn checks_failed_move(node: &Node, manager: Arc<ReplicaManager>, controller: &TestController) {
     let before = content(&manager, 0);
     controller.refuses.store(false, Ordering::Relaxed);
@@ -672,7 +673,7 @@ async fn checks_failed_move(node: &Node, manager: Arc<ReplicaManager>, controlle
     assert!(!manager.is_dir_offline(&node.path("a")));
     assert_eq!((node.names("a"), manager.offline_dir_ids()), (vec!["t-0".to_owned()], vec![B]));
     assert!(content(&manager, 0).starts_with(&before));
-    // The controller had assigned the new dir. It gets a report about the old one.
+    // The controller had already assigned the new directory, so the broker reports the old one again.
     node.assigned(0, B);
     node.apply(&manager);
     manager.dirs_assigned().await;
@@ -705,7 +706,7 @@ async fn keeps_the_log_when_its_copy_is_lost() {
     checks_failed_move(&node, manager, &controller).await;
 }
 
-/// Returns a stopped broker with two logs of `t-0`: 20 records in the dir `a`, and 10 in the dir `b`.
+/// Returns a stopped broker with two logs of `t-0`: one with 20 records in `a`, and one with 10 in `b`.
 fn with_two_logs() -> Node {
     let node = Node::new(1);
     for (dir, batches) in [("a", 2), ("b", 1)] {

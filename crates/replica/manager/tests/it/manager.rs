@@ -73,9 +73,9 @@ async fn acknowledges_appends_to_many_logs_at_once() {
 fn keeps_producers_after_every_kind_of_restart() {
     #[derive(Debug)]
     enum End {
-        /// The next start replays the whole log.
+        /// The next startup replays the whole log.
         Killed,
-        /// The next start reads a snapshot and replays two batches.
+        /// The next startup reads a snapshot and replays two batches.
         KilledAfterCheckpoint,
         Closed,
     }
@@ -273,7 +273,8 @@ fn syncs_when_a_reassignment_removes_the_other_copy() {
         ..Default::default()
     };
     node.apply(&manager, change);
-    // The flusher leaves such a small log alone. Only a new high watermark causes a new file.
+    // The flusher skips such a small log. The checkpoint file is rewritten only after the high watermark has
+    // moved.
     let is_synced = |_| {
         std::thread::sleep(std::time::Duration::from_millis(10));
         manager.append(&replica, &batch(1), &ONE).expect("appended");
@@ -388,7 +389,7 @@ async fn acks_all_waits_for_in_sync_followers() {
     manager.follower_fetched(&replica, 0, fetched(2));
     assert_eq!(appended.ticket.done().await, ErrorCode::NONE);
     assert!(poll.until(Instant::now() + Duration::from_secs(5)).await, "the high watermark wakes the poll");
-    // The follower lags, so the leader proposes an in-sync set without it.
+    // The follower lags, so the leader proposes an ISR without it.
     let waiting = manager.append(&replica, &batch(1), &ALL).expect("appended");
     node.clock_to(100_000);
     manager.upkeep(ottla_types::Millis(100_000));
@@ -398,7 +399,8 @@ async fn acks_all_waits_for_in_sync_followers() {
     let answer =
         ottla_replica_manager::IsrAnswer::Decided { leader_epoch: 0, partition_epoch: 1, isr: vec![1] };
     manager.isr_answered(proposals[0].0, proposals[0].1.clone(), answer);
-    // The decision may be based on other settings. It counts once an image has it.
+    // The controller may have decided on the basis of other settings, so the new ISR takes effect only once
+    // an image has it.
     assert_eq!(waiting.ticket.ready(), None);
     node.apply(&manager, alone(&replica));
     // This broker is the only in-sync replica now, so the record must be synced.
@@ -424,7 +426,7 @@ fn sends_the_current_proposal_when_it_has_changed() {
             PartitionChangeRecord::default().with_topic_id(replica.id().topic.0).with_partition_id(0);
         node.apply(&manager, change.with_isr(Some(isr.to_vec())));
     };
-    // The controller publishes another set before the proposal is sent. The proposal is dropped.
+    // The controller publishes a different ISR before the proposal is sent, so the proposal is dropped.
     lag(2, 100_000);
     in_sync(&[1, 3]);
     assert_eq!(manager.take_isr_proposals(), []);
@@ -437,7 +439,7 @@ fn sends_the_current_proposal_when_it_has_changed() {
     assert_eq!(manager.take_isr_proposals(), []);
 }
 
-/// This broker has followed another leader since the answer, and leads again.
+/// Since it answered the fetch, this broker has followed another leader and has then become the leader again.
 #[test]
 fn ignores_fetches_answered_in_another_leader_epoch() {
     let node = Node::new();

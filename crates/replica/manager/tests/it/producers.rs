@@ -1,4 +1,4 @@
-//! The memory for producers: on leaders, on followers, and at a start.
+//! The memory limit for producer state: on leaders, on followers, and at startup.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) fn small_memory() -> Arc<StateMemory> {
     StateMemory::new(ROOM * PRODUCER_BYTES)
 }
 
-/// Sends the batch of a producer as a client. Returns its offset.
+/// Appends one batch of an idempotent producer on behalf of a client. Returns its base offset.
 fn send(
     manager: &ReplicaManager,
     replica: &Arc<Replica>,
@@ -36,7 +36,8 @@ fn send(
         .map(|it| it.base_offset)
 }
 
-/// Appends the batches of 1000 producers, as a leader with more memory does.
+/// Appends one batch from each of 1000 producers, ignoring the memory limit, as if the leader had more
+/// memory.
 fn flood(manager: &ReplicaManager, replica: &Arc<Replica>) {
     for id in 0..1000 {
         manager.append(replica, &idempotent(id, 0, 0), &ONE).expect("appended");
@@ -70,7 +71,7 @@ fn refuses_new_producers_until_idle_ones_expire() {
     assert_eq!(replica.producers().len(), 101, "nothing expires early while memory is free");
 }
 
-/// Floods a partition, and starts its broker again at `restart_ms` with less memory.
+/// Floods a partition with producers, and restarts its broker at `restart_ms` with a lower memory limit.
 fn restart_after_flood(node: &Node, is_clean: bool, restart_ms: i64) -> (Arc<ReplicaManager>, Arc<Replica>) {
     let manager = node.start();
     let replica = node.create(&manager, "a", 1);

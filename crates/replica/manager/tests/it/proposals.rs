@@ -1,4 +1,4 @@
-//! Proposals of in-sync sets, as the controller receives them.
+//! The ISR changes that leaders propose, as the controller receives them.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -25,7 +25,7 @@ const ONE: AppendOptions<'static> = AppendOptions { acks: 1, ..ALL };
 const HANGS: Duration = Duration::from_secs(60);
 /// A `replica.fetch.wait.max.ms` that is longer than [`HANGS`].
 const LONG_POLL_MS: i32 = 90_000;
-/// A `replica.lag.time.max.ms` that does not end during a test.
+/// A `replica.lag.time.max.ms` that never elapses during a test.
 const LONG_LAG_MS: i64 = 3_600_000;
 
 fn batch(sequence: i32) -> Bytes {
@@ -34,7 +34,7 @@ fn batch(sequence: i32) -> Bytes {
     builder.build()
 }
 
-/// Appends at a broker.
+/// Appends one batch to partition `number` on the broker `node`.
 fn append(
     cluster: &Cluster,
     node: NodeId,
@@ -116,7 +116,7 @@ async fn copies_a_batch_when_segments_have_become_smaller() {
     assert_eq!(cluster.replica(2, 0).view().log_end, 1);
 }
 
-/// The first offsets of a compacted log have no records any more.
+/// Compaction has removed the records at the first offsets of the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_a_compacted_log_to_a_new_follower() {
     let cluster = Cluster::start(2, 1, 400);
@@ -290,9 +290,9 @@ async fn moves_partitions_when_number_of_fetchers_changes() {
     }
 }
 
-/// A producer writes with acks=all during lost, late and repeated responses, kills and elections. In the end,
-/// the log has every acknowledged record once and in order. With `deletes`, old records are deleted
-/// meanwhile.
+/// A producer writes with acks=all while responses are lost, delayed and duplicated, brokers are killed and
+/// leaders change. In the end, the log must contain every acknowledged record once and in order. With
+/// `deletes`, old records are deleted during the run.
 async fn chaos(seed: u32, deletes: bool) {
     let cluster = Cluster::start(3, 1, 500);
     if deletes {
@@ -349,13 +349,13 @@ async fn chaos(seed: u32, deletes: bool) {
     let before = acknowledged.lock().len();
     cluster.until("the producer continues", || acknowledged.lock().len() > before + 3).await;
     writer.abort();
-    // The result is always the abort.
+    // The task loops forever, so its result is always the cancellation error.
     let _ = writer.await;
     let leader = cluster.partition(0).leader;
     let log_starts = || [1, 2, 3].map(|node| cluster.replica(node, 0).view().log_start);
     let start = log_starts().into_iter().max().expect("three");
     assert_eq!(start > 0, deletes, "seed {seed}");
-    // A leader may lack the latest deletions of the one before.
+    // The current leader may have missed the latest DeleteRecords requests of its predecessor.
     let deleted = delete(&cluster.broker(leader).expect("it runs"), &cluster.replica(leader, 0), start);
     assert_eq!(deleted.expect("permitted").done().await, ErrorCode::NONE);
     assert_eq!(log_starts(), [start; 3], "seed {seed}");

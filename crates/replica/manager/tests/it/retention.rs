@@ -15,7 +15,8 @@ use crate::support::{Node, batch_at, idempotent};
 const ONE: AppendOptions<'static> =
     AppendOptions { acks: 1, origin: Origin::Client, version: 9, frame: None, leader_epoch: None };
 
-/// Starts a broker whose threads neither compact nor delete, so that only the test's own checks change logs.
+/// Starts a broker without background compaction and retention, so that logs change only when the test runs a
+/// retention check itself.
 fn start(node: &Node) -> Arc<ReplicaManager> {
     node.start_with(|options| {
         let config = Arc::make_mut(&mut options.config);
@@ -70,7 +71,7 @@ impl Broker {
         self.replica.view().log_start
     }
 
-    /// Returns the numbers of segment files, and of deleted ones that are still there.
+    /// Returns the number of `.log` files, and the number of `.log.deleted` files that are not yet removed.
     fn files(&self) -> (usize, usize) {
         let names = std::fs::read_dir(self.node.path().join("a-0")).expect("lists");
         let names: Vec<_> = names.map(|entry| entry.expect("lists").file_name()).collect();
@@ -218,7 +219,8 @@ fn accepts_appends_while_retention_waits_for_the_disk() {
     assert!(appended);
 }
 
-/// Both damaged segments of `a` lack their indexes, and retention deletes the one that was found last.
+/// Both corrupt segments of `a` lack their indexes, and retention deletes the one whose corruption was
+/// detected last.
 #[test]
 fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
     let broker = Broker::new();
@@ -256,7 +258,7 @@ fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
     manager.delete_records(&[(&replica, 1)]).remove(0).map(drop).expect("deletes");
     manager.delete_old_segments();
     assert_eq!(replica.segment_count(), 2);
-    // The thread advances all repairs between these two findings.
+    // Between detecting these two corruptions, the repair thread advances all pending repairs.
     damage("b", 0);
     damage("b", 1);
     assert_eq!(status().damaged_replicas, 2);

@@ -1,4 +1,4 @@
-//! Starts with unexpected logs: strays, unfinished creations, lost ids, damage.
+//! Startup with unexpected logs: stray logs, interrupted creations, lost topic ids and corruption.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -54,7 +54,8 @@ fn keeps_strays_when_their_topic_is_deleted() {
     assert!(kept.len() == 1 && kept[0].ends_with("-stray"), "{kept:?}");
     assert_eq!(fs::read(node.path().join(&kept[0]).join(SEGMENT)).expect("reads"), before);
 
-    // A second topic of the name starts empty. Its log becomes a stray when there is a third topic.
+    // A second topic with the same name starts empty. Its log becomes a stray, too, when a third topic takes
+    // the name.
     let replica = node.create(&manager, "a", 1);
     assert_eq!(replica.view().log_end, 0);
     manager.append(&replica, &batch(2), &ONE).expect("appended");
@@ -128,7 +129,8 @@ fn serves_other_partitions_when_one_is_damaged() {
     let damages: [fn(&Path); 2] = [
         |dir| fs::write(dir.join("partition.metadata"), "version: 0\ntopic").expect("writes"),
         |dir| {
-            // A message of an old format without a key. It is refused, not truncated.
+            // Turns the batch into a keyless message of an old format, which the broker must reject rather
+            // than truncate.
             let mut bytes = fs::read(dir.join(SEGMENT)).expect("reads");
             let size = i32::from_be_bytes(bytes[8..12].try_into().expect("four"));
             bytes[16] = 1;

@@ -23,8 +23,8 @@ fn append(cluster: &Cluster, transactional: bool, sequence: i32) -> Result<Offse
     appended.map(|appended| appended.base_offset).map_err(|refusal| refusal.code)
 }
 
-/// Reads as a consumer with `read_committed`. Returns the last stable offset, true if there were records, and
-/// the aborted transactions.
+/// Reads as a `read_committed` consumer. Returns the last stable offset, whether there were records, and the
+/// aborted transactions.
 fn read(replica: &Replica) -> (Offset, bool, Vec<AbortedTransaction>) {
     read_from(replica, 0, 10_000)
 }

@@ -19,7 +19,7 @@ use crate::support::{Node, batch};
 const ALL: AppendOptions<'static> =
     AppendOptions { acks: -1, origin: Origin::Client, version: 9, frame: None, leader_epoch: None };
 
-/// State of partition a-0 at the moment that wakes a long poll.
+/// The state of partition a-0 at the moment when a long poll is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Found {
     hosted: bool,
@@ -40,7 +40,8 @@ impl Wake for Witness {
     }
 }
 
-/// Lets a consumer wait on `replica` during `change`.
+/// Runs `change` while a consumer's long poll waits on `replica`. Returns the state that the poll saw when it
+/// was woken.
 fn found_after(manager: &Arc<ReplicaManager>, replica: &Replica, change: impl FnOnce()) -> Option<Found> {
     let poll = LongPoll::new(1);
     assert!(poll.watch(replica, &replica.view(), false), "no news yet");
@@ -133,7 +134,7 @@ async fn says_why_acks_all_failed_when_the_replica_goes() {
     assert_eq!(appended.ticket.ready(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
 }
 
-/// Reads `replica` in slot 0 of a new session of a consumer.
+/// Returns a new fetch session of a consumer, with `replica` registered in slot 0.
 fn session_of(replica: &Arc<Replica>) -> Arc<Changes> {
     let changes = Changes::new(false);
     replica.report_to(&changes, 0, changes.take().1);

@@ -1,7 +1,7 @@
 //! DescribeCluster (60) on a controller's listener, versions 0–2 (KIP-919).
 //!
-//! Lists the registered controllers that have the listener of the request. `controller_id` is the active
-//! controller, or -1 if it is not in the list.
+//! Lists the registered controllers that have an endpoint for the listener on which the request arrived.
+//! `controller_id` is the active controller, or -1 if it is not in the list.
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -36,7 +36,7 @@ impl Handler for DescribeCluster {
     type Response = DescribeClusterResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=2;
 
-    /// As in Kafka, only operators may see the controllers.
+    /// As in Kafka, listing the controllers requires Alter on the cluster.
     fn authorize(&self, ctx: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
         Authorization::require(ctx, Operation::Alter, Resource::CLUSTER, |code| {
             let refused = DescribeClusterResponse::default().with_error_code(code.0);
@@ -50,7 +50,8 @@ impl Handler for DescribeCluster {
             return Reply::Now(refused);
         }
         let image = self.image.load();
-        // With an empty list, clients would wait until their timeout. A new node has level 0.
+        // Return an error, because with an empty list clients would wait until they time out. Level 0 is
+        // exempt, since it only means that the node is new.
         if (1..DIRECT_CLIENTS_NEED.level).contains(&image.feature_level(feature::METADATA_VERSION)) {
             let why = "Direct-to-controller communication is not supported with the current MetadataVersion.";
             let refused =

@@ -1,15 +1,15 @@
 //! Fetch (1) on a controller's listener, versions 4–18 (KIP-595, KIP-630, KIP-853).
 //!
-//! Serves the metadata log, `__cluster_metadata-0`, to observers of the quorum. The request names only this
-//! partition, by its topic id. Only the leader returns records. Other controllers return the leader and its
-//! address.
+//! Serves the metadata log, `__cluster_metadata-0`, to observers of the quorum. The request must name only
+//! this partition, by its topic id. Only the leader returns records; other controllers return the leader's id
+//! and address.
 //!
 //! If the observer's log diverges, the response has the offset at which the observer must truncate it. If the
 //! observer has no records, or its log ends before the leader's log start, the response names the latest
 //! snapshot. Every record in the log is committed, so the high watermark is the log's end.
 //!
-//! The response is sent at once if it has records, a new high watermark, a truncation offset or a snapshot.
-//! Otherwise the request waits until the log grows, at most `max_wait_ms`.
+//! The response is sent immediately if it has records, a new high watermark, a truncation offset or a
+//! snapshot. Otherwise the request waits up to `max_wait_ms` for the log to grow.
 //!
 //! Versions: those before 13 have no topic ids and are refused; 16 adds the leader's address; 17 the
 //! observer's directory; 18 the observer's high watermark (KIP-1166).
@@ -54,19 +54,19 @@ struct Served {
     warnings: WarnOnce,
 }
 
-/// A valid request.
+/// The parameters of an observer's fetch.
 struct Wanted {
     from: Offset,
     last_epoch: LeaderEpoch,
     leader_epoch: LeaderEpoch,
     max_bytes: usize,
-    /// High watermark that the observer knows. Before version 18, the greatest possible offset.
+    /// High watermark that the observer knows. Before version 18, this is the maximum offset value.
     known_high_watermark: Offset,
     listener: Arc<str>,
     names_endpoints: bool,
 }
 
-/// Next step of an observer, which follows from its offset and epoch.
+/// What an observer must do next, given its fetch offset and last fetched epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     /// Read from the observer's offset.
@@ -129,7 +129,7 @@ impl Handler for Fetch {
         if invalid || request.max_wait_ms < 0 {
             return Reply::Now(served.refused(&wanted, ErrorCode::INVALID_REQUEST));
         }
-        // Subscribed before the log is read, so that every later append ends the wait.
+        // Subscribe before reading the log, so that any later append ends the wait.
         let mut status = served.leader.quorum.status();
         let (reply, is_final) = served.read(&wanted, &mut status);
         self.observed(&request, partition, &reply);
@@ -144,7 +144,7 @@ impl Handler for Fetch {
 }
 
 impl Fetch {
-    /// Records the progress of an observer that may read from its offset.
+    /// Records the observer's progress, unless the reply has an error, a diverging epoch or a snapshot.
     fn observed(&self, request: &FetchRequest, partition: &FetchPartition, reply: &FetchReply) {
         let replica = replica_of(request);
         if replica >= 0
@@ -163,10 +163,11 @@ fn replica_of(request: &FetchRequest) -> i32 {
 }
 
 impl Served {
-    /// Returns the current response. The flag is true if the response must not wait.
+    /// Builds a response from the current state of the log. The flag is true if the response must be sent
+    /// without waiting.
     fn read(&self, wanted: &Wanted, status: &mut watch::Receiver<ottla_raft::Status>) -> (FetchReply, bool) {
-        // The borrow ends here, before the response borrows the status again. A writer between two nested
-        // borrows would deadlock.
+        // Release this borrow of the status before building the response, which borrows it again. A writer
+        // that arrived between two nested borrows would cause a deadlock.
         let led = check_leader(&status.borrow_and_update(), wanted.leader_epoch);
         if let Err(code) = led {
             return (self.refused(wanted, code), true);
@@ -274,7 +275,8 @@ fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place
     if start > 0
         && let Some(id) = snapshot
     {
-        // The epoch of the last record before the start is known only from a snapshot that ends there.
+        // The epoch of the last record before the log start offset is known only if a snapshot ends exactly
+        // there.
         let ends_there = id.end_offset == start;
         if offset < start || ends_there && (epoch < id.epoch || offset == start && epoch != id.epoch) {
             return Place::Snapshot(id);
@@ -285,7 +287,7 @@ fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place
     }
     let epochs = LeaderEpochs::new(log.epochs());
     let ends = match epochs.end_of(epoch, end) {
-        // The epoch is newer than this log. The observer truncates to the end of this log.
+        // The observer's epoch is newer than any in this log, so it must truncate to this log's end.
         EpochEnd::UNKNOWN => {
             EpochEnd { epoch: epochs.latest().map_or(0, |(latest, _)| latest), end_offset: end }
         }

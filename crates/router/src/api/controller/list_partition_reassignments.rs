@@ -1,6 +1,6 @@
 //! ListPartitionReassignments (46), version 0 (KIP-455), on a controller's listener.
 //!
-//! Every controller lists the partitions that are being moved, from its own metadata image.
+//! Any controller can list the ongoing reassignments, because it answers from its own metadata image.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

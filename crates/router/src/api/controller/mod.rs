@@ -1,4 +1,4 @@
-//! APIs that controllers serve in another way than brokers do.
+//! APIs that controllers serve differently from brokers.
 
 pub(crate) mod describe_cluster;
 pub(crate) mod fetch;

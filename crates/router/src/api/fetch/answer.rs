@@ -1,4 +1,5 @@
-//! Makes the response from what was read: quotas, sessions, and the addresses of new leaders.
+//! Builds the response from the read results: charges quotas, updates the fetch session, and adds the
+//! addresses of new leaders.
 
 use ottla_replica_manager::ReadAs;
 use ottla_types::{ErrorCode, NO_LEADER};
@@ -18,8 +19,8 @@ const HEAD_BYTES: usize = 20;
 /// Approximate size in bytes of a partition without records in a response.
 const PARTITION_BYTES: usize = 60;
 
-/// Maximum number of unknown or denied partitions in a session. Each response repeats their errors. With
-/// more, the session ends, and the client names all its partitions again.
+/// Maximum number of unknown or unauthorized partitions in a session, whose errors every response repeats.
+/// Above this limit the session is closed, so the client has to list all its partitions again.
 const MAX_ABSENT: usize = 4096;
 
 impl FetchContext {
@@ -73,8 +74,8 @@ impl FetchContext {
         reply
     }
 
-    /// Returns the response to a consumer above its quota. The consumer repeats the request after the
-    /// throttle time. As in Kafka, a session continues, but does not begin.
+    /// Returns the empty response for a consumer that exceeds its quota and will retry after the throttle
+    /// time. As in Kafka, an existing session continues, but no new one is created.
     pub(super) fn throttled(&self, terms: &Terms) -> FetchReply {
         match &terms.mode {
             Mode::Incremental(session) => match session.check() {
@@ -100,7 +101,7 @@ impl FetchContext {
                 topic.and_then(|topic| leader_hint(&image, topic, key.partition, &terms.listener))
             {
                 partition.current_leader = Some(leader);
-                // As in Kafka, followers get no addresses: the metadata log has them.
+                // As in Kafka, followers get no addresses, because they have them from the metadata log.
                 if let Some(endpoint) = endpoint
                     && !matches!(terms.reader, ReadAs::Follower(_))
                     && !reply.endpoints.iter().any(|held| held.node == endpoint.node)

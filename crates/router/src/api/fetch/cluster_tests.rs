@@ -93,7 +93,7 @@ impl Node {
     }
 }
 
-/// The checks of a broker whose topics have no rules for schemas.
+/// Schema checks for a broker on which no topic has schema validation.
 struct NoSchemas;
 
 impl crate::SchemaChecks for NoSchemas {
@@ -246,8 +246,8 @@ async fn names_the_leader_to_producers() {
     }
 }
 
-/// Sends the same marker twice. Each element of `topics` repeats the topic, with these partitions. No
-/// follower copies the markers.
+/// Sends the same marker twice. Each element of `topics` repeats the topic with the given partitions. No
+/// follower replicates the markers.
 async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersResponse {
     let log = Arc::new(ReplicasLog::new(leader.replicas.clone(), OFFSETS_TOPIC, Duration::from_secs(5)));
     let runtime = tokio::runtime::Handle::current();
@@ -269,7 +269,7 @@ async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersRespo
     tokio::time::timeout(Duration::from_secs(60), ask(&handler, 2, request)).await.expect("in time")
 }
 
-/// Without this response, the markers of other transactions would be delayed.
+/// If the request did not time out, it would hold up the markers of other transactions.
 #[tokio::test(start_paused = true)]
 async fn answers_when_followers_do_not_copy_a_marker() {
     let answer = write_markers(&node(2), &[&[0]]).await;
@@ -326,7 +326,7 @@ async fn refuses_followers_without_a_replica() {
     let hint = "010109000000020000000000";
     let refused = expected(6, "ff", "ffffffff", hint);
     assert_eq!(response(&leader, 18, request(0, (77, 5), -1)).await, refused);
-    // The broker epoch is from an earlier start of broker 1.
+    // The broker epoch is from an earlier incarnation of broker 1.
     assert_eq!(response(&leader, 18, request(0, (1, 1), 0)).await, refused);
 }
 

@@ -39,11 +39,11 @@ impl Preference {
     }
 }
 
-/// Chooses the in-sync follower in the consumer's rack that has the most records, and the offset `from` among
-/// them.
+/// Chooses the in-sync follower in the consumer's rack that has the most records, among those whose log
+/// contains the offset `from`.
 ///
-/// Chooses the leader if it is in that rack, or if there is no such follower. `rack_of` returns the racks of
-/// brokers that the consumer can reach.
+/// Chooses the leader if it is in that rack, or if there is no such follower. `rack_of` returns a broker's
+/// rack, or `None` if the consumer cannot reach the broker.
 pub(crate) fn choose<'a>(
     rack: &str,
     leader: NodeId,

@@ -19,7 +19,7 @@ use crate::{
     topics::topic_ref::{TopicRef, absent},
 };
 
-/// Result for one partition. There is no replica if this broker does not have the partition.
+/// The read result for one partition. `replica` is `None` if this broker does not have the partition.
 pub(super) struct Found {
     pub(super) replica: Option<Arc<Replica>>,
     pub(super) fetched: Result<Fetched, ErrorCode>,
@@ -27,7 +27,7 @@ pub(super) struct Found {
     pub(super) preferred: Option<NodeId>,
     /// True if reading the partition again returns nothing new until the partition changes.
     pub(super) settled: bool,
-    /// True if the reader could have further records now, but a limit has ended the read.
+    /// True if more records are available to the reader, but a size limit ended the read.
     has_more: bool,
 }
 
@@ -38,8 +38,9 @@ impl Found {
 }
 
 impl FetchContext {
-    /// Reads the requested partitions, within the limits. Those that are not `allowed` get an error, so the
-    /// request does not wait. Only the first read of a request records the follower's progress.
+    /// Reads the requested partitions, within the size limits. Those that are not `allowed` get an error,
+    /// which keeps the request from waiting. Only the first read of a request records the follower's
+    /// progress.
     pub(super) fn read(
         &self,
         wanted: &[Wanted],
@@ -58,7 +59,7 @@ impl FetchContext {
                 let code = if code == ErrorCode::UNKNOWN_TOPIC_ID { self.absent(key, terms) } else { code };
                 return found.push(Found::new(None, Err(code)));
             }
-            // Partitions of one topic usually follow each other, so they share one look-up.
+            // Partitions of one topic are usually adjacent, so they share one lookup.
             if !topic.as_ref().is_some_and(|(id, name, _)| *id == key.topic_id && *name == key.topic) {
                 let hosted = terms.topic(key).hosted(&self.replicas);
                 topic = Some((key.topic_id, key.topic.clone(), hosted));
@@ -153,8 +154,8 @@ impl FetchContext {
         Found { replica: held, fetched: Ok(fetched), preferred, settled, has_more }
     }
 
-    /// True if the consumer reads by rack, and this follower has left the in-sync set. It may get no more
-    /// records, and only an error makes the consumer return to the leader.
+    /// True if the consumer fetches by rack and this follower has left the ISR. The follower may never
+    /// receive more records, and only an error makes the consumer go back to the leader.
     fn has_lost_preference(&self, replica: &Replica, wanted: &Wanted, terms: &Terms) -> bool {
         if terms.rack.is_none() || replica.view().is_leader {
             return false;
@@ -198,8 +199,9 @@ impl FetchContext {
         }
     }
 
-    /// Returns the error for an unknown topic id. As in Kafka, a session looks for the topic's former name.
-    /// The error is 3 if no topic has that name, and 103 if another topic has it.
+    /// Returns the error for an unknown topic id. As in Kafka, a session looks up the name that the topic
+    /// used to have. The error is UNKNOWN_TOPIC_OR_PARTITION if no topic has that name now, and
+    /// INCONSISTENT_TOPIC_ID if another topic has it.
     pub(super) fn unknown_id(&self, image: &Image, key: &PartitionKey, mode: &Mode) -> ErrorCode {
         let Some(name) = mode.session().and_then(|session| session.topic_name(key)) else {
             return ErrorCode::UNKNOWN_TOPIC_ID;
@@ -211,8 +213,8 @@ impl FetchContext {
     }
 }
 
-/// Checks a follower's request in Kafka's order: leader epoch, leadership of this broker, replica of the
-/// follower.
+/// Validates a follower's request in the same order as Kafka: the leader epoch, that this broker is the
+/// leader, and that the follower has a replica.
 fn check_follower(
     replica: &Replica,
     broker: NodeId,
@@ -232,7 +234,7 @@ pub(super) fn bytes(found: &Found) -> usize {
     found.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
 }
 
-/// Plans the rests for the backlogs that were read. Returns the time for which the response must wait.
+/// Schedules the throttling pauses for the backlog reads, and returns how long the response must be delayed.
 pub(super) fn plan_rests(found: &[Found]) -> Duration {
     let rest = |one: &Found| Some(one.replica.as_ref()?.rest_after(one.fetched.as_ref().ok()?));
     found.iter().filter_map(rest).max().unwrap_or_default()
@@ -247,7 +249,7 @@ pub(super) fn is_loading(found: &Found) -> bool {
 pub(super) fn is_enough(found: &[Found], terms: &Terms) -> bool {
     let min_bytes = terms.min_bytes.max(found.iter().any(is_loading).into());
     let have: usize = found.iter().map(bytes).sum();
-    // A read ends with the remote records. Waiting would not add the local ones.
+    // A read stops where the remote records end, and waiting would not add the local ones.
     let is_remote = |fetched: &Fetched| fetched.bytes > 0 && fetched.end <= fetched.view.local_start;
     let ends_wait = |found: &Found| {
         found.preferred.is_some()

@@ -22,13 +22,13 @@ use crate::{
 pub(crate) struct FetchReply {
     /// Time in milliseconds that the client must wait, because it is above its quota.
     pub(crate) throttle_time_ms: i32,
-    /// Error of the whole request.
+    /// Top-level error code.
     pub(crate) error: ErrorCode,
     /// Session id; 0 for none.
     pub(crate) session_id: i32,
     /// Partitions by topic, in order.
     pub(crate) topics: Vec<TopicReply>,
-    /// Addresses of the current leaders that partitions name (version 16 on).
+    /// Addresses of the leaders that the partitions name in `current_leader` (version 16 on).
     pub(crate) endpoints: Vec<LeaderEndpoint>,
 }
 
@@ -58,7 +58,8 @@ pub(crate) struct PartitionReply {
     pub(crate) log_start: Offset,
     /// End of the last common epoch, if the reader's log diverges (version 12 on).
     pub(crate) diverging: Option<EpochEnd>,
-    /// The first offset on disk, and true if the high watermark is stale (version 12 on).
+    /// For a broker that is repairing its replica: the local log start offset, and whether the high watermark
+    /// is stale (version 12 on).
     pub(crate) for_repair: Option<(Offset, bool)>,
     /// End offset and epoch of a snapshot to fetch instead (version 12 on). Only for the metadata log.
     pub(crate) snapshot: Option<(Offset, LeaderEpoch)>,
@@ -105,7 +106,7 @@ impl PartitionReply {
     #[must_use]
     pub(crate) fn of(index: i32, fetched: Result<Fetched, ErrorCode>) -> Self {
         match fetched {
-            // Kafka's follower takes its log start from this answer.
+            // A Kafka follower takes its log start offset from this response.
             Ok(Fetched { error: error @ ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, view, .. }) => Self {
                 high_watermark: view.high_watermark,
                 log_start: view.log_start,
@@ -151,7 +152,7 @@ impl PartitionReply {
         }
     }
 
-    /// True if the reader can continue at its offset.
+    /// True if there is no error, diverging epoch or snapshot, so the reader can continue at its offset.
     #[must_use]
     pub(crate) fn is_plain(&self) -> bool {
         self.error.is_ok() && self.diverging.is_none() && self.snapshot.is_none()

@@ -1,4 +1,4 @@
-//! The parts of a request, and the checks before anything is read.
+//! Extracts the parameters and partitions of a Fetch request, and checks them before anything is read.
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -23,11 +23,11 @@ use crate::{
     topics::topic_key::TopicKey,
 };
 
-/// Maximum length in bytes of a client id in the log.
+/// Maximum length in bytes of a client id in log messages.
 const LOGGED_CLIENT_ID: usize = 200;
 
 impl FetchContext {
-    /// Returns the parts of a request that apply to all its partitions.
+    /// Returns the parameters of a request that apply to all its partitions.
     pub(super) fn terms(&self, ctx: &RequestContext, request: &FetchRequest) -> Terms {
         let reader = reader(request);
         let is_follower = matches!(reader, ReadAs::Follower(_));
@@ -100,7 +100,7 @@ pub(super) fn allowed(
         return vec![may_follow.then_some(()).ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED); wanted.len()];
     }
     let mut allowed: Vec<Result<(), ErrorCode>> = Vec::with_capacity(wanted.len());
-    // Partitions of one topic usually follow each other, so they share one check.
+    // Partitions of one topic are usually adjacent, so they share one check.
     for run in wanted.chunk_by(|a, b| a.key.topic_id == b.key.topic_id && a.key.topic == b.key.topic) {
         let result = terms.topic(&run[0].key).check_uses(ctx, Operation::Read, image, run.len());
         allowed.extend(std::iter::repeat_n(result, run.len()));

@@ -1,4 +1,5 @@
-//! Sessions of consumers with real replicas: which partitions a request reads, and when its wait ends.
+//! Tests consumer fetch sessions against real replicas: which partitions a request reads, and when its wait
+//! ends.
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +46,7 @@ struct Consumer {
 }
 
 impl Consumer {
-    /// Returns a consumer whose session has settled.
+    /// Returns a consumer with an established session in which no partition has anything new.
     fn new(version: i16, fields: FetchRequest) -> Self {
         let node = node(2);
         let mut image = Image::clone(&image());

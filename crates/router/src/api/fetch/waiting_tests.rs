@@ -1,5 +1,5 @@
-//! Requests that wait at broker 2 while its partition is deleted, moves away, or gets another leader. The
-//! responses are those that Apache Kafka 4.4.0 gave in the same situations.
+//! Tests requests that are waiting at broker 2 while its partition is deleted, moves away, or gets another
+//! leader. The expected responses are those of Apache Kafka 4.4.0 in the same situations.
 
 use std::{sync::Arc, time::Duration};
 

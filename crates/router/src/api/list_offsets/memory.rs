@@ -1,6 +1,7 @@
-//! The memory of all searches by time (ADR 0071).
+//! Limits the total memory of all searches by timestamp (ADR 0071).
 //!
-//! A search never waits while it holds memory or a thread. It gives up, waits, and begins again.
+//! A search never waits while it holds memory or a thread. If it cannot get the memory that it needs, it
+//! abandons the attempt, releases what it holds, waits for the full amount, and then starts again.
 
 use std::{
     pin::pin,
@@ -14,12 +15,12 @@ use tokio::{
     time::timeout,
 };
 
-/// Maximum bytes of all searches, in any budget. Further searches wait.
+/// Maximum memory of all searches in bytes, however large the memory budget is. Further searches wait.
 const MAX_BYTES: usize = 24 << 20;
-/// Maximum bytes of a console's search: enough for each batch that a console can show. Beyond it, the result
-/// is the first offset of the batch.
+/// Maximum memory in bytes of a search from the console, which is enough for any batch that the console can
+/// display. For a batch that needs more, the result is the batch's first offset.
 pub(super) const CONSOLE_MAX_BYTES: usize = 18 << 20;
-/// Time between two looks of a waiting search for searches on hung disks.
+/// Interval at which a waiting search checks whether searches on hung disks are holding memory.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct SearchMemory {
@@ -34,7 +35,7 @@ struct Holder {
 }
 
 impl SearchMemory {
-    /// Takes up to half of the part `decompression`, which has these bytes.
+    /// `part` is the size in bytes of the `decompression` memory pool, of which searches use at most half.
     pub(super) fn new(part: usize) -> Arc<Self> {
         let total = (part / 2).min(MAX_BYTES);
         Arc::new(Self { free: Semaphore::new(total).into(), total, holders: Mutex::default() })
@@ -44,7 +45,7 @@ impl SearchMemory {
         self.total - self.free.available_permits()
     }
 
-    /// Stops counting the searches on hung disks, so that those on other disks go on.
+    /// Releases the reservations of searches on hung disks, so that searches on other disks can continue.
     fn forget_hung(&self) {
         for holder in self.holders.lock().iter().filter_map(Weak::upgrade).filter(|it| (it.hangs)()) {
             holder.permits.lock().clear();
@@ -52,22 +53,24 @@ impl SearchMemory {
     }
 }
 
-/// The memory of one attempt of a search.
+/// The memory reservation for one attempt of a search.
 pub(super) struct Claim<'a> {
     memory: &'a SearchMemory,
     holder: Arc<Holder>,
-    /// The bytes that the next attempt must wait for. The result of this attempt is useless then.
+    /// Set if this attempt could not get enough memory, to the bytes that the next attempt must wait for. The
+    /// result of this attempt must then be discarded.
     pub(super) lacks: Option<u32>,
 }
 
 impl<'a> Claim<'a> {
-    /// `hangs` is true while the disk of the search does not answer.
+    /// `hangs` returns true while the disk that the search reads from is unresponsive.
     pub(super) fn new(memory: &'a SearchMemory, hangs: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         let holder = Arc::new(Holder { permits: Mutex::default(), hangs: Box::new(hangs) });
         Self { memory, holder, lacks: None }
     }
 
-    /// Waits for the bytes that an earlier attempt has lacked. Searches get them in order of arrival.
+    /// Waits for the memory that an earlier attempt could not get. Waiting searches are served in order of
+    /// arrival.
     pub(super) async fn wait(&self, bytes: u32) {
         let mut granted = pin!(self.memory.free.clone().acquire_many_owned(bytes));
         loop {
@@ -85,9 +88,11 @@ impl<'a> Claim<'a> {
         holders.push(Arc::downgrade(&self.holder));
     }
 
-    /// Grows to `bytes` if they are free. False if not.
+    /// Tries to grow the reservation to `bytes` without waiting. Returns false if the memory is not
+    /// available.
     pub(super) fn covers(&mut self, bytes: usize) -> bool {
-        // Only one very large search runs at a time. Small ones fit beside it.
+        // With this cap, only one very large search runs at a time, and small ones can still run alongside
+        // it.
         let bytes = bytes.min(self.memory.total / 4 * 3);
         let held = self.holder.permits.lock().iter().map(OwnedSemaphorePermit::num_permits).sum();
         let more = bytes.saturating_sub(held);

@@ -1,4 +1,5 @@
-//! The searches by time of one request. They wait for memory and for remote storage (ADR 0071).
+//! Runs the timestamp searches of one request, which may have to wait for memory or for remote storage (ADR
+//! 0071).
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +15,8 @@ use super::{
 };
 use crate::{Reply, RequestContext};
 
-/// Time for searches within the handler. Later ones run in steps, so that they end with their connection.
+/// Time for which searches run synchronously in the handler. The remaining ones run one at a time in the
+/// reply's future, so that they are canceled when the connection closes.
 const FIRST_STEP: Duration = Duration::from_millis(50);
 
 /// The search in one partition.
@@ -34,17 +36,17 @@ impl Search {
     }
 }
 
-/// The thing that a search waits for.
+/// What a search has to wait for.
 enum Wait {
     Download,
     Memory(u32),
 }
 
-/// A response whose unfinished partitions have REQUEST_TIMED_OUT.
+/// A response under construction. Partitions whose search has not finished have REQUEST_TIMED_OUT.
 pub(super) struct Searches {
     pub(super) ctx: RequestContext,
     pub(super) response: ListOffsetsResponse,
-    /// End of all waits.
+    /// Deadline for all waits.
     pub(super) deadline: Instant,
 }
 
@@ -72,18 +74,20 @@ impl Searches {
         let holds = answers + size_of_val(&open[..]);
         let is_remote = downloads == open.len();
         let reply = Reply::later(self.finish(open, memory.clone())).holding(holds);
-        // A search on the disk must not find the records of the connection's later requests (ADR 0017).
+        // A search on the local disk must not see records that later requests on this connection append, so
+        // those have to wait (ADR 0017).
         if is_remote { reply } else { reply.before_next_request() }
     }
 
-    /// Repeats the searches after each download, until all have an answer or the deadline has passed.
+    /// Retries the searches after each download, until all have a result or the deadline has passed.
     async fn finish(mut self, mut open: Vec<Search>, memory: Arc<SearchMemory>) -> ListOffsetsResponse {
         loop {
             let poll = LongPoll::new(usize::MAX);
             let mut slice = TimeSlice::begin();
             for search in std::mem::take(&mut open) {
                 slice.yield_if_over().await;
-                // The search that follows sees a change that has come meanwhile.
+                // The result can be ignored, because the search below sees any change that has happened in
+                // the meantime.
                 let _ = poll.watch(&search.replica, &search.replica.view(), false);
                 if self.attempt_in_turn(&search, &memory).await.is_some() {
                     open.push(search);

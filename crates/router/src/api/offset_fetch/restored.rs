@@ -1,6 +1,11 @@
 //! Keeps the consumers of a restored cluster from resetting to the end of a log (docs/adr/0044).
 //!
-//! A restored position never lies before the log start. After the group's next commit, Kafka's rules apply.
+//! An offset that was restored from a backup may lie below the log start offset. The consumer would then
+//! apply `auto.offset.reset`, and might skip all remaining records. OffsetFetch therefore raises such an
+//! offset to the log start offset. Restored offsets are recognized by their commit time, which is the time of
+//! the restore, so Kafka's rules apply again after the group's next commit. For a limited time, a partition
+//! without a committed offset may also get the log start offset, because the backup may have missed its
+//! offset.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,7 +24,7 @@ use crate::{
 
 type Outcomes = Vec<Outcome<OffsetFetchAnswer>>;
 
-/// Chooses the positions that must not lie before the log start.
+/// Selects the fetched offsets that must be raised to the log start offset.
 pub(super) struct Restored {
     image: Arc<Image>,
     at: Millis,
@@ -27,7 +32,7 @@ pub(super) struct Restored {
 }
 
 impl Restored {
-    /// Returns `None` unless a restore has made the cluster. `now` is the wall clock.
+    /// Returns `None` unless the cluster was restored from a backup. `now` is the wall-clock time.
     pub(super) fn of(image: &Arc<Image>, now: Millis) -> Option<Self> {
         let defaults = image.configs.broker_default();
         let at = Millis(restored::AT.get(defaults).ok()??);
@@ -35,7 +40,7 @@ impl Restored {
         Some(Self { image: image.clone(), at, includes_unknown })
     }
 
-    /// Raises the positions in a reply to the log starts, for which it asks the leaders.
+    /// Queries the leaders for the log start offsets, and raises the selected offsets in a reply to them.
     pub(super) fn raise(self, reply: Reply<Outcomes>, logs: Arc<LogEnds>) -> Reply<Outcomes> {
         Reply::later(async move {
             let mut outcomes = match reply {
@@ -63,9 +68,10 @@ impl Restored {
                     found.offset = *start;
                     found.leader_epoch = -1;
                 }
-                // No retry helps if the brokers' principal may not describe the topic.
+                // Keep the offset if the brokers' principal may not describe the topic, because a retry would
+                // not help.
                 Some(Ok(_) | Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {}
-                // All clients ask again after this error.
+                // All clients retry after this error.
                 Some(Err(_)) | None => error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             }
         }

@@ -33,24 +33,25 @@ use crate::{
     topics::topic_ref::TopicRef,
 };
 
-/// Size in bytes of a partition's records above which their append leaves the worker.
+/// If a partition's records are larger than this many bytes, their append must not block a Tokio worker
+/// thread.
 const LONG_APPEND: usize = 4 << 20;
 
-/// Bytes of reasons for invalid records in a response. Beyond them, further batches get only an error code.
-/// The reason for a record can be a hundred times as long as the record.
+/// Maximum total bytes of per-record error messages in a response. Beyond this, further batches get only an
+/// error code. The limit is needed because a message can be a hundred times as long as its record.
 const MAX_REASON_BYTES: usize = 1 << 20;
 
-/// A request while its partitions are appended.
+/// The state of a request while its batches are being appended.
 pub(super) struct Appending<'a> {
     pub(super) handler: &'a Appender,
     pub(super) ctx: &'a RequestContext,
-    /// The result of the wait of postponed batches. `None` before it.
+    /// The result of the wait for postponed batches. `None` during the first attempt.
     pub(super) waited: Option<Result<(), String>>,
     pub(super) written: Written,
 }
 
 impl Appending<'_> {
-    /// Appends to the partitions of a topic in order. Long work leaves the worker.
+    /// Appends to the partitions of a topic in order, moving long work off the Tokio worker thread.
     pub(super) fn topic(&mut self, topic: TopicProduceData, slice: &TimeSlice) {
         let TopicProduceData { name, topic_id, partition_data, .. } = topic;
         let id = TopicId(topic_id);
@@ -115,7 +116,7 @@ impl Appending<'_> {
             name_leaders(&mut written.response, &handler.replicas.image(), ctx.api_version, &ctx.listener);
         }
         if written.postponed.batches.is_empty() {
-            // The tail cache counts the frame while a pin exists.
+            // Release the frame, because the tail cache counts it for as long as a reference exists.
             written.frame = None;
             written.joined = Joined::default();
         }
@@ -132,7 +133,7 @@ impl Appending<'_> {
         topic: (TopicId, &TopicName),
         partition: &PartitionProduceData,
     ) -> Result<Appended, ProduceRefusal> {
-        // Producers without acks=all accept lost batches, so a gap does not matter.
+        // Producers without acks=all tolerate lost batches, so a sequence gap does not matter for them.
         let origin = if self.written.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
         let refusal = match self.append(hosted, topic, partition, origin) {
             Ok(appended) => return Ok(appended),
@@ -141,15 +142,16 @@ impl Appending<'_> {
         if refusal.code != ErrorCode::UNKNOWN_PRODUCER_ID {
             return Err(refusal);
         }
-        // Each transaction of a new client has its own epoch, which begins with sequence 0 (KIP-890). So a
-        // batch is missing.
+        // With KIP-890, each transaction has its own epoch and starts at sequence 0, so a batch must be
+        // missing.
         let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
         let begins_transaction =
             replica.is_some_and(|replica| self.written.joined.contains_key(replica.name()));
         if begins_transaction && adds_partitions(self.ctx.api_version) {
             return Err(ProduceRefusal { code: ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ..refusal });
         }
-        // The client would count an earlier refused batch as written if this one were appended.
+        // An earlier batch of this client may have been refused without being remembered. If this one were
+        // appended, the client would consider the earlier one written too.
         if self.ctx.now.0 < self.ctx.client.unknown_refusals_until.load(Ordering::Relaxed) {
             return Err(ProduceRefusal::no_memory());
         }
@@ -166,12 +168,14 @@ impl Appending<'_> {
     ) -> ProduceRefusal {
         let mut known = self.handler.refused.lock();
         if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
-            // A flood of new producers must not displace the refusals of other producers.
+            // A flood of new producers must not evict the remembered refusals of other producers, so mark the
+            // connection instead.
             let until = self.ctx.now.plus(Refused::REMEMBERED_MS);
             self.ctx.client.unknown_refusals_until.store(until.0, Ordering::Relaxed);
             return refusal;
         }
-        // Each partition gets a copy. The start of a huge name shows that no topic has it.
+        // Truncate a huge name, because each partition stores a copy. The prefix is still too long to match
+        // any topic.
         let name = &name.as_str()[..name.floor_char_boundary(2 * MAX_TOPIC_NAME)];
         let stream = || Stream {
             connection: self.ctx.connection,
@@ -234,8 +238,9 @@ impl Appending<'_> {
             {
                 return ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED);
             }
-            // A partition can need a verification that it did not need when the request came, as after an
-            // election. The producer has made no mistake then, and its retry is verified.
+            // A partition can come to need transaction verification after the request has arrived, for
+            // example after a leader election. That is not the producer's mistake, so return a retriable
+            // error, and the retry will be verified.
             let was_skipped = refusal.code == ErrorCode::INVALID_TXN_STATE
                 && is_transactional(records)
                 && !self.written.joined.contains_key(replica.name());
@@ -256,7 +261,7 @@ fn refusal_response(index: i32, refusal: ProduceRefusal) -> PartitionProduceResp
         .with_record_errors(errors.collect())
 }
 
-/// Removes duplicate partitions. As in Kafka, the first position and the last batch count.
+/// Removes duplicate partitions. As in Kafka, the last batch wins, at the position of the first.
 fn last_of_each(partitions: Vec<PartitionProduceData>) -> Vec<PartitionProduceData> {
     let mut seen = HashSet::new();
     if partitions.len() < 2 || partitions.iter().all(|partition| seen.insert(partition.index)) {

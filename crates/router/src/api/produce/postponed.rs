@@ -1,5 +1,6 @@
-//! Batches that wait before their append: for a schema that this broker does not know yet, or for a hung disk
-//! that no other broker can replace. They hold no thread meanwhile, and are tried only once more.
+//! Batches whose append has to wait, either for a schema that this broker does not know yet, or for a hung
+//! disk when no other broker can take over the partition. A postponed batch does not occupy a thread while it
+//! waits, and is retried only once.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,13 +13,13 @@ use tokio::time::{Instant, sleep};
 use super::{Appender, Written, appending::Appending, uses_ids};
 use crate::{RequestContext, topics::topic_ref::TopicRef};
 
-/// Time between two looks at a hung disk.
+/// Interval at which a hung disk is polled.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The postponed batches of a request.
 #[derive(Default)]
 pub(super) struct Postponed {
-    /// Each batch with the positions of its topic and partition in the response.
+    /// Each batch, with the indexes of its topic and partition in the response.
     pub(super) batches: Vec<((usize, usize), PartitionProduceData)>,
     /// The replicas of these batches.
     pub(super) replicas: Vec<Arc<Replica>>,

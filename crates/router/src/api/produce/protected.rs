@@ -1,4 +1,5 @@
-//! Keeps applications from writing to internal topics. Client ids stop mistakes; only ACLs stop attacks.
+//! Keeps applications from writing to internal topics. The check of the client id only prevents mistakes,
+//! because a client can choose any id. Protection against attacks requires ACLs.
 
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NodeId, REMOTE_METADATA_TOPIC, is_protected_topic};
@@ -7,10 +8,10 @@ use crate::RequestContext;
 
 /// Client id of Kafka's own admin client, which may write to all internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
-/// Beginning of the client ids with which Kafka's brokers write to `__remote_log_metadata`.
+/// Prefix of the client ids with which Kafka's brokers write to `__remote_log_metadata`.
 const KAFKA_METADATA_CLIENT: &str = "__remote_log_metadata_client";
 
-/// Checks a client that has the permission to write to the topic.
+/// Applies the additional rules for internal topics to a client that has Write permission on the topic.
 pub(super) fn check(ctx: &RequestContext, topic: &str) -> Result<(), ErrorCode> {
     if !may_write(ctx.client_id(), topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);

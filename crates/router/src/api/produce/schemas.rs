@@ -1,7 +1,8 @@
-//! The part of Produce that checks records against their schemas (ADR 0077).
+//! The part of Produce that validates records against their schemas (ADR 0077).
 //!
-//! A batch may name a schema that this broker does not know yet. That batch is postponed, and so are all
-//! later ones of the request that need checks. The broker catches up once, and then appends them in order.
+//! A batch may refer to a schema that this broker does not know yet. That batch is postponed, and so are all
+//! later batches of the request that need validation. The broker then catches up with the schema registry
+//! once, and appends the postponed batches in order.
 
 use std::sync::Arc;
 
@@ -14,12 +15,14 @@ use ottla_types::ErrorCode;
 
 use super::{Appender, appending::Appending};
 
-/// Checks batches against the schemas of the registry.
+/// Validates batches against the schemas in the registry.
 pub trait SchemaChecks: Send + Sync {
-    /// Calls `append` with the checks of `rules`. `waited` is the result of [`wait`](Self::wait).
+    /// Calls `append` with an inspector that enforces `rules`. `waited` is the result of
+    /// [`wait`](Self::wait), if the caller has already waited.
     ///
     /// # Errors
-    /// The refusal of `append`. OPERATION_NOT_ATTEMPTED asks for a wait, and occurs only before one.
+    /// The error of `append`. OPERATION_NOT_ATTEMPTED means that the caller must wait and retry, and is only
+    /// returned if it has not waited yet.
     fn check(
         &self,
         client: &Creator<'_>,
@@ -30,12 +33,13 @@ pub trait SchemaChecks: Send + Sync {
         append: &dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal>,
     ) -> Result<Appended, ProduceRefusal>;
 
-    /// Waits until this broker knows all registered schemas. `refuses` is false if the topics only count.
+    /// Waits until this broker knows all registered schemas. `refuses` is false if the topics only count
+    /// invalid records instead of rejecting them.
     fn wait(&self, refuses: bool) -> BoxFuture<'static, Result<(), String>>;
 }
 
 impl Appending<'_> {
-    /// Appends a batch after the checks of its topic, if it has any.
+    /// Appends a batch, validating it first if its topic has schema validation enabled.
     pub(super) fn append_checked(
         &self,
         replica: &Arc<Replica>,

@@ -19,20 +19,22 @@ use ottla_types::{ErrorCode, TopicId, TopicPartition};
 use super::uses_ids;
 use crate::{coordinators::transactions::join, text::shared, topics::topic_ref::TopicRef};
 
-/// The partitions that a transaction writes to for the first time, each with the permission or an error.
+/// The partitions that a transaction writes to for the first time, each with its verification or an error.
 pub(super) type Joined = HashMap<TopicPartition, Result<Verification, ErrorCode>>;
 
-/// A request that waits for its transaction's coordinator.
+/// A request that has to wait for the transaction coordinator.
 pub(super) struct Joining {
     producer: Producer,
     new: Vec<Verification>,
     adds: bool,
-    /// False if `transaction.partition.verification.enable` is off, and the client has added the partitions.
+    /// False if the coordinator is skipped, because `transaction.partition.verification.enable` is off and
+    /// the client adds the partitions itself.
     asks: bool,
 }
 
 impl Joining {
-    /// Returns `None` if the request has no partition that is new in its transaction.
+    /// Starts a verification for each partition that is new to the transaction. Returns `None` if the request
+    /// has no such partition.
     ///
     /// # Errors
     /// Error and message for the whole request if its batches belong to several transactions.
@@ -72,7 +74,7 @@ impl Joining {
         Ok(Some(Self { producer, new, adds, asks }))
     }
 
-    /// Asks the coordinator.
+    /// Has the coordinator add or verify the partitions.
     pub(super) async fn finish(self, coordinators: &Coordinators<Transactions>) -> Joined {
         let partitions: Vec<_> = self.new.iter().map(|new| new.partition().clone()).collect();
         let results = if self.asks {
@@ -94,8 +96,8 @@ fn knows_abortable(version: i16) -> bool {
     version >= 11
 }
 
-/// Returns the response to a batch that the coordinator did not permit. Clients retry after
-/// NOT_ENOUGH_REPLICAS, without a refresh of their metadata.
+/// Returns the error for a batch that the coordinator did not permit. Transient errors become
+/// NOT_ENOUGH_REPLICAS, which clients retry without refreshing their metadata.
 pub(super) fn refusal(error: ErrorCode, version: i16) -> ProduceRefusal {
     let (code, message) = match error {
         ErrorCode::TRANSACTION_ABORTABLE if knows_abortable(version) => (error, None),

@@ -1,4 +1,4 @@
-//! Checks a request, and copies it out of its frame for the coordinator.
+//! Validates a StreamsGroupHeartbeat request, and copies its fields out of the frame for the coordinator.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -38,7 +38,7 @@ pub(super) fn heartbeat(ctx: &RequestContext, request: &Request) -> Result<Strea
     let member = member_heartbeat!(ctx, request);
     let owned = owned(request);
     if owned.is_err() {
-        // As in Kafka, a mistake in the member's own fields is named first.
+        // As in Kafka, an error in the member's own fields is reported first.
         StreamsHeartbeat::check_member(&member)?;
     }
     let endpoint = request.user_endpoint.as_ref();
@@ -85,7 +85,7 @@ fn check_topics(ctx: &RequestContext, topology: &sent::Topology) -> Result<(), A
     }
 }
 
-/// Joins the three lists of tasks.
+/// Merges the active, standby and warm-up tasks that the member owns into one set.
 fn owned(request: &Request) -> Result<Option<BTreeSet<Task>>, ApiError> {
     let lists = [
         (Role::Active, "ActiveTasks", &request.active_tasks),
@@ -117,7 +117,8 @@ fn owned(request: &Request) -> Result<Option<BTreeSet<Task>>, ApiError> {
     Ok(Some(tasks))
 }
 
-/// Copies the id for a set of tasks. Each comparison in that set reads the id.
+/// Copies a subtopology id for use in a set of tasks. Its length is limited because every comparison in that
+/// set reads the id.
 fn subtopology_id(id: &StrBytes) -> Result<Arc<str>, ApiError> {
     if id.as_str().len() > MAX_SUBTOPOLOGY_ID {
         let text = format!("The id of a subtopology has more than {MAX_SUBTOPOLOGY_ID} bytes.");

@@ -95,7 +95,7 @@ fn warns_when_only_javas_reader_would_fail() {
     let old = field(&ENUM.replace("'E'", "'old.E'"));
     for (writer, failing, mended, warning) in [
         (old, moved(""), moved(",'aliases':['old.E']"), "Add `old.E` to the reader's `aliases`"),
-        (record(""), added("C"), added("B"), "Field `a`: The default of the reader's schema is no symbol"),
+        (record(""), added("C"), added("B"), "Field `a`: The default of the reader's schema is not a symbol"),
     ] {
         let found = compare(&writer, &failing);
         assert_eq!((found.problems.len(), found.warnings.len()), (0, 1), "{found:?}");
@@ -139,7 +139,7 @@ fn limits_findings_depth_and_work_of_a_comparison() {
     let wide = |of| record(&list(50, |n| format!("{{'name':'f{n}','type':'{of}'}}")));
     assert_eq!(compare(&wide("long"), &wide("int")).problems.len(), MAX_FINDINGS);
 
-    // Rings of 11 and 13 records meet in 143 pairs, each within the one before.
+    // Cycles of 11 and 13 records produce 143 distinct pairs, each nested in the one before.
     let ring = |size| {
         (0..size).rev().fold("'n0.R'".to_owned(), |inner, n| {
             format!("{{'type':'record','name':'n{n}.R','fields':[{{'name':'a','type':['null',{inner}]}}]}}")

@@ -130,8 +130,8 @@ fn refuses_to_decode_when_json_is_longer_than_the_limit() {
 fn refuses_to_encode_when_value_does_not_fit() {
     let many_nulls = format!("[{}]", list(2000, |_| "null".into()));
     let cases: &[(&str, &str, &str)] = &[
-        ("'int'", "{", "no valid JSON"),
-        (&field("'int'"), "{'a':2147483648}", "Field `a`: 2147483648 is no value of the type int"),
+        ("'int'", "{", "not valid JSON"),
+        (&field("'int'"), "{'a':2147483648}", "Field `a`: 2147483648 is not a value of the type int"),
         (&field("'int','default':1"), "{}", "Field `a`: The value is missing"),
         (&field("'int'"), "{'a':1,'b':2}", "no field `b`"),
         ("'long'", "1.5", "type long"),

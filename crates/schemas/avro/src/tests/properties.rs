@@ -1,5 +1,5 @@
-//! Properties of random schemas and values. A list of bytes makes all choices, so a similar list gives a
-//! similar schema.
+//! Property tests with random schemas and values. All choices are derived from a list of bytes, so that
+//! similar lists give similar schemas.
 
 use std::mem::discriminant;
 

@@ -104,7 +104,7 @@ fn moves_definition_when_its_name_comes_first() {
     };
     assert_prints(&with("'I'", "1", inner), Form::Stored, &with(inner, "1", "'I'"));
     assert_prints(&with("'I'", "1", inner), Form::Normalized, &with(inner, "1.0", "'I'"));
-    assert_refused(&with("'I'", "true", inner), "no value of the type `I`");
+    assert_refused(&with("'I'", "true", inner), "not a value of the type `I`");
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn checks_default_to_its_end_when_the_type_is_recursive() {
     let linked = "{'type':'record','name':'L','fields':[{'name':'next','type':['null','L']}]}";
     let with = |last| field(&format!("{linked},'default':{{'next':{{'next':{last}}}}}"));
     assert_prints(&with("null"), Form::Stored, &with("null"));
-    assert_refused(&with("1"), "no value of the type `L`");
+    assert_refused(&with("1"), "not a value of the type `L`");
 }
 
 #[test]
@@ -143,9 +143,9 @@ fn refuses_schema_when_it_breaks_a_rule() {
     let named = |name| format!("{{'type':'fixed','size':1,'name':{name}}}");
     let symbols = |rest| format!("{{'type':'enum','name':'E','symbols':{rest}}}");
     for (text, reason) in [
-        ("{'type':", "no valid JSON"),
-        ("'int' /", "no valid JSON"),
-        ("1", "1 is no type"),
+        ("{'type':", "not valid JSON"),
+        ("'int' /", "not valid JSON"),
+        ("1", "1 is not a type"),
         ("{'type':['int']}", "needs a string as its `type`"),
         ("'Missing'", "`Missing` is unknown"),
         ("{'type':'map'}", "needs a type as `values`"),
@@ -154,21 +154,21 @@ fn refuses_schema_when_it_breaks_a_rule() {
         ("{'type':'fixed','name':'F','size':'1'}", "needs a `size`"),
         ("['int',{'type':'int','logicalType':'date'}]", "two branches of the type `int`"),
         ("['int',['long']]", "union as a branch"),
-        (&named("'a-b'"), "`a-b` is no valid name"),
-        (&named("'ö'"), "`ö` is no valid name"),
-        (&named("'F','namespace':'1n'"), "`1n` is no valid name"),
+        (&named("'a-b'"), "`a-b` is not a valid name"),
+        (&named("'ö'"), "`ö` is not a valid name"),
+        (&named("'F','namespace':'1n'"), "`1n` is not a valid name"),
         (&named("'int'"), "name of a primitive"),
         (&named("'F','aliases':'G'"), "array of strings"),
         (&symbols("['A','A']"), "symbol `A` twice"),
-        (&symbols("['A'],'default':'B'"), "`B` is no symbol"),
+        (&symbols("['A'],'default':'B'"), "`B` is not a symbol"),
         (&record("{'name':'a','type':'int'},{'name':'a','type':'int'}"), "two fields `a`"),
         (&field("'int','order':'up'"), "Field `a`: The `order`"),
-        (&field("'int','default':'1'"), "Field `a`: The default \"1\" is no value of the type `int`"),
-        (&field("'int','default':2147483648"), "no value"),
-        (&field("'long','default':1.0"), "no value"),
-        (&field("'double','default':'inf'"), "no value"),
-        (&field("['int','string'],'default':null"), "no value"),
-        (&field(&format!("{MONEY},'default':{{'other':1}}")), "no value"),
+        (&field("'int','default':'1'"), "Field `a`: The default \"1\" is not a value of the type `int`"),
+        (&field("'int','default':2147483648"), "not a value"),
+        (&field("'long','default':1.0"), "not a value"),
+        (&field("'double','default':'inf'"), "not a value"),
+        (&field("['int','string'],'default':null"), "not a value"),
+        (&field(&format!("{MONEY},'default':{{'other':1}}")), "not a value"),
         (&field("['null','R'],'default':{'a':null}"), "a record around this field"),
     ] {
         assert_refused(text, reason);
@@ -205,7 +205,8 @@ fn refuses_schema_when_short_text_needs_much_work() {
     let uses = list(1000, |n| format!("{{'name':'f{n}','type':'R'}}"));
     assert_refused(&format!("{{'type':'record','name':'{space}.R','fields':[{uses}]}}"), "too much work");
 
-    // Both branches of each level accept the default until its end, so the attempts double.
+    // Both branches of each level match the default until its innermost value, so the number of attempts
+    // doubles with each level.
     let key = "k".repeat(2000);
     let level = |n: usize| {
         let of = if n < 2 { "'int'".into() } else { format!("['T{}','T{}']", n / 2 * 2 - 2, n / 2 * 2 - 1) };

@@ -43,7 +43,8 @@ impl Call<'_> {
         Ok(answer.raw("messages", &array(problems.iter().map(|it| quoted(it)).chain(warnings))).end())
     }
 
-    /// Compares a draft with the live versions of its group. It stops at the newest one that has problems.
+    /// Compares a draft with the live versions in its compatibility group, newest first, and stops at the
+    /// first incompatible one.
     pub(super) fn compare(
         &self,
         draft: &Draft<'_>,
@@ -55,7 +56,8 @@ impl Call<'_> {
         if config.level() == "NONE" {
             return Ok(all);
         }
-        // The work of an earlier search differs between nodes, and must not change the verdict.
+        // The work of a preceding search depends on what this node has cached, so it must not affect the
+        // result.
         self.work.reset();
         let group = config.group.as_deref().filter(|name| !name.is_empty());
         let own_group = group.and_then(|name| draft.contract.properties().remove(name));

@@ -1,6 +1,7 @@
 //! Deletes versions, subjects and contexts.
 //!
-//! A soft deletion hides a version, and keeps its id readable. Only then can a hard deletion remove it.
+//! A soft deletion hides a version, but its schema can still be fetched by id. A version must be soft-deleted
+//! before it can be deleted permanently (a hard deletion).
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ impl Call<'_> {
             }
             (false, false) => {
                 self.check_unreferenced(&live)?;
-                // Compaction keeps only the last such record, so each one covers all versions.
+                // Compaction keeps only the subject's last `DELETE_SUBJECT` record, so each one must cover
+                // all versions.
                 let value = Object::new().text("subject", subject).raw("version", &last.number);
                 let record = Key::new(Kind::DeleteSubject, subject).record(value.end());
                 self.change(vec![record], numbers(&live), format!("soft-delete subject {subject:?}"))
@@ -52,7 +54,8 @@ impl Call<'_> {
         which: Which,
     ) -> Answer<Decision> {
         let version = match (which, versions.last()) {
-            // A client deletes `latest` softly, and then permanently. Both mean the same version.
+            // Clients soft-delete `latest` and then delete `latest` permanently. Both requests must resolve
+            // to the same version.
             (Which::Latest, Some(last)) if self.query.permanent => last,
             _ => select(subject, versions, which, true)?,
         };
@@ -77,7 +80,7 @@ impl Call<'_> {
         }
     }
 
-    /// Removes an empty context from the list. Its highest id stays.
+    /// Removes an empty context from the list of contexts. Its highest id is kept.
     pub(super) fn delete_context(&self, context: &str) -> Answer<Decision> {
         self.require_cluster()?;
         self.check_writable(&subject::join(context, ""))?;
@@ -94,9 +97,9 @@ impl Call<'_> {
         self.append(records, Some(response), format!("delete context {context:?}")).map(Decision::Append)
     }
 
-    /// Checks that no other version needs those that are deleted, which are in the order of their numbers.
+    /// Checks that no remaining version references one in `deleted`, which must be sorted by version number.
     ///
-    /// The id of a soft-deleted version is still served. So its references must outlast a hard deletion.
+    /// A soft-deleted version is still served by id, so its references also prevent a hard deletion.
     fn check_unreferenced(&self, deleted: &[Arc<Version>]) -> Answer<()> {
         debug_assert!(deleted.is_sorted_by_key(|version| version.number), "the versions ascend");
         for version in deleted {
@@ -120,9 +123,11 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Removes versions for good, and the subject's settings with the last ones.
+    /// Deletes versions permanently. If they are the subject's last ones, its config and mode are deleted
+    /// too.
     ///
-    /// If the tombstones exceed a batch, it removes the newest versions, and the request is decided again.
+    /// If the tombstones do not fit into one batch, only the newest versions are deleted, and the driver then
+    /// runs the request again for the others.
     fn remove(
         &self,
         subject: &str,
@@ -153,13 +158,13 @@ impl Call<'_> {
             _ => format!("permanently delete subject {subject:?}"),
         };
         if records.is_empty() {
-            // Another node has removed the versions since the first look.
+            // Another node has deleted the versions since this request first read the state.
             return Err(subject_not_found(subject));
         }
         self.change(records, body, audit)
     }
 
-    /// Returns a mark if the present one does not lie above the ids of these versions.
+    /// Returns a new id marker, unless the current one is already above the ids of these versions.
     fn mark_before_removal(&self, versions: &[Arc<Version>]) -> Option<Record> {
         let context = versions.first()?.context();
         let state = self.registry.state();

@@ -1,4 +1,4 @@
-//! The schema in a request, and the search for it among stored versions.
+//! Reads the schema in a request (a draft), and searches the stored versions for an equal one.
 
 use std::{
     cell::OnceCell,
@@ -21,19 +21,19 @@ use crate::{
     version::{Fingerprints, Version},
 };
 
-/// A draft with its references may have this fraction of the state's limit. A larger one is refused.
-///
-/// A parse can take about 100 times the size of its texts, outside the budget.
+/// A draft and its references may be at most `max_state_bytes` divided by this number. A larger one is
+/// rejected, because parsing can allocate about 100 times the size of the text, outside the memory budget.
 const SOURCES_PER_STATE: usize = 32;
-/// Bytes of a draft with its references that each node accepts, even with little memory.
+/// The size in bytes of a draft and its references that every node accepts, however little memory it has.
 const MIN_SOURCE_LIMIT: usize = 128 << 10;
 
 /// The schema in a request.
 pub(super) struct Draft<'a> {
     pub(super) context: &'a str,
-    /// The schema as it was sent, with fixed versions in its references.
+    /// The schema as it was sent, except that references to the latest version are resolved to a number.
     pub(super) sent: Arc<Content>,
-    /// The contract of a new version: the sent or the inherited one, merged with those of the config.
+    /// The metadata and rule set that a new version would get: those sent, or else those of the latest
+    /// version, merged with the config's defaults and overrides.
     pub(super) contract: Contract,
     /// The form in which the schema is stored and compared.
     pub(super) form: Form,
@@ -70,7 +70,8 @@ fn fingerprint(text: &str) -> u32 {
 }
 
 impl Call<'_> {
-    /// Reads the body of a request. A request with only a contract takes the schema of the latest version.
+    /// Reads the body of a request. If it has only metadata or a rule set, the schema is taken from the
+    /// latest version.
     pub(super) fn draft<'s>(
         &self,
         subject: &'s str,
@@ -120,7 +121,8 @@ impl Call<'_> {
         })
     }
 
-    /// Parses a draft once. It stays out of the cache, so that requests cannot flush that.
+    /// Parses a draft at most once. The result is not put into the shared cache, so that requests cannot
+    /// evict stored schemas from it.
     pub(super) fn parse_draft<'d>(&self, draft: &'d Draft<'_>) -> Answer<&'d Parsed> {
         if let Some(parsed) = draft.parsed.get() {
             return Ok(parsed);
@@ -146,9 +148,10 @@ impl Call<'_> {
         Ok(self.show(found.ok_or_else(not_found)?, Shape::Object))
     }
 
-    /// Returns the first candidate that is the draft's schema.
+    /// Returns the first candidate that has the same schema as the draft.
     ///
-    /// Another registry may have printed a stored text. If no text is equal, our forms of both are compared.
+    /// A stored text may have been formatted by another registry implementation. If no text matches exactly,
+    /// the candidates are therefore parsed, printed in our own format, and compared in that form.
     pub(super) fn find<'v>(
         &self,
         draft: &Draft<'_>,
@@ -166,7 +169,7 @@ impl Call<'_> {
         candidates.sort_by_key(|version| version.content.contract != sent.contract);
         let with_text =
             |text: &str| candidates.iter().copied().find(|version| *version.content.text == *text);
-        // This finds even a schema that we cannot parse.
+        // An exact match of the text finds even a schema that we cannot parse.
         if let (Form::Stored, Some(found)) = (draft.form, with_text(&sent.text)) {
             return Ok(Some(found));
         }
@@ -195,14 +198,15 @@ impl Call<'_> {
             stored: fingerprint(&parsed.print(Form::Stored)),
             normalized: fingerprint(&parsed.print(Form::Normalized)),
         });
-        // A missing reference may still be imported.
+        // Do not cache a failure that may be due to a missing reference, which could still be imported.
         if prints.is_some() || version.content.references.is_empty() {
             version.fingerprints.get_or_init(|| prints);
         }
         Ok(prints)
     }
 
-    /// Returns `None` for a schema that cannot be parsed. The fingerprints let a repeated search get further.
+    /// Parses a candidate, or returns `None` if it cannot be parsed. Fails when the work limit is reached;
+    /// because fingerprints are cached, a retry resumes where the search stopped.
     fn parse_in_search(&self, version: &Version) -> Answer<Option<Arc<Parsed>>> {
         let parsed = self.parse(version).ok();
         if self.work.is_exhausted() {

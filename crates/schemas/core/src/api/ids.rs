@@ -1,4 +1,4 @@
-//! Reads by id and by GUID. A schema that the user may not read looks like an unknown one.
+//! Looks up schemas by id and by GUID. A schema that the user may not read is reported as not found.
 
 use std::sync::Arc;
 
@@ -14,23 +14,24 @@ use crate::{
     version::Version,
 };
 
-/// Maximum versions whose rights a light lookup tries. Beyond them, the lookup is heavy.
+/// Maximum number of versions that the fast path tries in search of one that the user may read. If it finds
+/// none, the lookup takes the slow path.
 const MAX_LIGHT_USERS: usize = 8;
-/// Maximum bytes of the schema in a light lookup. With a larger one, the lookup is heavy.
+/// Maximum size in bytes of a schema that is served on the fast path.
 const MAX_LIGHT_BYTES: usize = 64 << 10;
 
 fn not_found(name: &dyn std::fmt::Display) -> Response {
     Code::SchemaNotFound.says(&format!("Schema {name} not found."))
 }
 
-/// Returns the version of a subject that has an id. A live one is preferred.
+/// Returns the version of `subject` that has this id, preferring one that is not soft-deleted.
 fn own_user(state: &State, subject: &str, id: i32) -> Option<Arc<Version>> {
     let users = state.versions.context(subject::context_of(subject))?.users(id, subject);
     let own = users.take_while(|user| *user.subject == *subject).take(MAX_LIGHT_USERS);
     own.min_by_key(|user| user.is_deleted).cloned()
 }
 
-/// Returns at most `max` versions that have a GUID.
+/// Returns at most `max` versions that have this GUID.
 fn users_of_guid(state: &State, guid: Guid, max: usize) -> Vec<Arc<Version>> {
     let users = state.versions.places(guid).flat_map(|(context, id)| state.versions.users(context, id));
     users.take(max).filter(|user| user.content.guid == guid).cloned().collect()
@@ -44,7 +45,8 @@ impl Call<'_> {
             Wanted::Id(id) => {
                 match (own_user(&state, &self.query.subject, id), subject::split(&self.query.subject)) {
                     (Some(own), _) => vec![own],
-                    // The subject may have this id in another context, by a record that this copy lacks.
+                    // The subject may have this id in another context, in a record that this node has not
+                    // read yet.
                     (None, (DEFAULT_CONTEXT, name)) if !name.is_empty() => return None,
                     (None, (context, _)) => {
                         state.versions.users(context, id).take(MAX_LIGHT_USERS).cloned().collect()
@@ -92,10 +94,11 @@ impl Call<'_> {
         Ok(array(users.map(|it| Object::new().text("context", it.context()).raw("id", &it.id).end())))
     }
 
-    /// Returns a readable version that has an id.
+    /// Returns a version that has this id and that the user may read.
     ///
-    /// A subject without a prefix selects the first context in which that subject has the id. So consumers
-    /// find schemas that were copied into another context. Without such a context, the default one counts.
+    /// If the query names a subject without a context prefix, the id is looked up in the first context in
+    /// which that subject has it, so that consumers find schemas that were copied into another context. If
+    /// there is no such context, the default context is used.
     fn find_id(&self, id: i32) -> Answer<Arc<Version>> {
         let (context, name) = subject::split(&self.query.subject);
         let state = self.registry.state();
@@ -105,7 +108,8 @@ impl Call<'_> {
             own.extend(others.filter_map(|other| own_user(&state, &subject::join(other, name), id)));
         }
         drop(state);
-        // An id of another context must not fall back to the default one, where it names another schema.
+        // An id found in another context must not fall back to the default context, where it identifies a
+        // different schema.
         let context = own.first().map_or(context, |user| user.context()).to_owned();
         let found = self.first_readable(own).or_else(|| self.first_readable(self.users(&context, id)));
         found.ok_or_else(|| not_found(&id))

@@ -1,4 +1,4 @@
-//! Lists of subjects, schemas and contexts. They show only those that the user may read.
+//! Lists subjects, schemas and contexts, leaving out those that the user may not read.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
@@ -13,12 +13,13 @@ use crate::{
     version::Version,
 };
 
-/// Maximum subjects that a list reads while it holds the lock. It then lets records be applied.
+/// Maximum number of subjects that a listing reads before it releases the lock, so that new records can be
+/// applied.
 const SUBJECTS_PER_LOOK: usize = 256;
-/// Maximum bytes of a list of schemas. A longer one is refused, and must be read in pages.
+/// Maximum size in bytes of a list of schemas. A longer list is refused and must be read in pages.
 const MAX_LIST_BYTES: usize = 32 << 20;
 
-/// Copies the wanted versions of a subject.
+/// Selects versions of one subject, and appends them to the result.
 type Pick<'a> = &'a dyn Fn(&[Arc<Version>], &mut Vec<Arc<Version>>);
 
 /// Returns the newest live version, or else the newest one.
@@ -39,7 +40,8 @@ impl Call<'_> {
             false => &|versions, found| found.extend_from_slice(versions),
         };
         let listed = self.scan(&self.query.subject_prefix, pick).filter(|it| self.query.lists(it.is_deleted));
-        // The state has a shared schema once, and the list has it for each version.
+        // The list can be larger than the state, which stores a schema only once however many versions share
+        // it.
         let max = MAX_LIST_BYTES.min(self.registry.settings.max_state_bytes.saturating_mul(2));
         let mut body = String::from("[");
         for version in self.query.page(listed) {
@@ -75,7 +77,8 @@ impl Call<'_> {
         self.scan(prefix, &|versions, found| found.extend(latest(versions)))
     }
 
-    /// True if a subject that begins with `prefix` has a live version, whatever the user may read.
+    /// True if any subject that begins with `prefix` has a live version, regardless of the user's
+    /// permissions.
     pub(super) fn has_live_subject(&self, prefix: &str) -> bool {
         self.scan_all(prefix, &|versions, found| found.extend(latest(versions))).any(|it| !it.is_deleted)
     }
@@ -84,7 +87,8 @@ impl Call<'_> {
         self.scan_all(prefix, pick).filter(|version| self.may_read(&version.subject))
     }
 
-    /// Returns the picked versions of the subjects that begin with `prefix`, in the order of their names.
+    /// Returns the versions that `pick` selects from the subjects that begin with `prefix`, ordered by
+    /// subject.
     fn scan_all<'s>(&'s self, prefix: &'s str, pick: Pick<'s>) -> impl Iterator<Item = Arc<Version>> {
         let in_any_context = prefix.strip_prefix(ANY_CONTEXT);
         let start = if in_any_context.is_some() { "" } else { prefix };

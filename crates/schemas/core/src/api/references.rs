@@ -1,4 +1,5 @@
-//! Follows references, and parses schemas with them. Stored references may be missing or form a cycle.
+//! Resolves schema references, and parses a schema together with the schemas it references. Stored references
+//! cannot be trusted: they may be dangling or form a cycle.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,22 +16,22 @@ use crate::{
 
 /// Maximum direct references of a schema in a request. More are refused.
 const MAX_DIRECT_REFERENCES: usize = 200;
-/// Maximum references that are followed for one schema, with repeated ones. More are refused.
+/// Maximum number of references that are followed for one schema, counting repetitions. More are refused.
 const MAX_REFERENCES: usize = 5_000;
 /// Maximum length of a chain of references. A longer one is refused.
 const MAX_REFERENCE_DEPTH: usize = 50;
 /// Maximum bytes of all schemas that one schema references. More are refused.
 const MAX_REFERENCED_BYTES: usize = 4 << 20;
 
-/// The version in a reference that stands for the latest one.
+/// The version number with which a reference selects the latest version.
 const LATEST: i32 = -1;
 
-/// A walk through the references of one schema.
+/// The state of a depth-first traversal of one schema's references.
 #[derive(Default)]
 struct Walk {
     /// The versions that lead to the current one.
     path: Vec<Arc<Version>>,
-    /// The names that were met. If two versions have one name, the first one counts.
+    /// The reference names seen so far. If a name is used for two different versions, the first one wins.
     names: BTreeSet<String>,
     found: Vec<(String, Arc<Content>)>,
     references: usize,
@@ -45,7 +46,8 @@ fn missing(reference: &Reference) -> Invalid {
 }
 
 impl Call<'_> {
-    /// Checks that the user may read the references of a request, and gives each one a fixed version.
+    /// Checks that the user may read the references of a request, and resolves each to a concrete version
+    /// number.
     pub(super) fn pin(&self, context: &str, references: &mut [Reference]) -> Result<(), Invalid> {
         if references.len() > MAX_DIRECT_REFERENCES {
             return Err(Invalid(format!("A schema has at most {MAX_DIRECT_REFERENCES} direct references.")));
@@ -73,9 +75,9 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Returns a stored schema in its parsed form, and counts the work.
+    /// Parses a stored schema, and charges the work to the request.
     ///
-    /// The cache does not lower the count, so that all nodes decide alike.
+    /// A cache hit is charged like a parse, so that all nodes reach the same decision.
     pub(super) fn parse(&self, version: &Version) -> Result<Arc<Parsed>, Invalid> {
         let source = self.source(version.context(), &version.content)?;
         let (parsed, steps) = count_steps(|| self.registry.cache.parse(source));
@@ -83,7 +85,7 @@ impl Call<'_> {
         parsed
     }
 
-    /// Returns a schema with all that it references, and counts their bytes as work.
+    /// Collects a schema and everything it references, and charges their size to the request's work.
     pub(super) fn source(&self, context: &str, content: &Arc<Content>) -> Result<Source, Invalid> {
         let (source, bytes) = self.registry.source(context, content);
         if !self.work.may_begin(bytes) {
@@ -94,7 +96,8 @@ impl Call<'_> {
 }
 
 impl Registry {
-    /// Returns a schema with all that it references. Also returns their bytes, even after an error.
+    /// Collects a schema and everything it references. Also returns the number of bytes visited, even on
+    /// error.
     pub(crate) fn source(&self, context: &str, content: &Arc<Content>) -> (Result<Source, Invalid>, usize) {
         let mut walk = Walk::default();
         let walked = self.walk(context, content, &mut walk);

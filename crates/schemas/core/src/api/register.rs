@@ -25,7 +25,7 @@ fn not_permitted(message: &str) -> Response {
     Code::NotPermitted.says(message)
 }
 
-/// Returns the number after that of the last version, even if that one is soft-deleted.
+/// Returns the next version number. A soft-deleted version still occupies its number.
 fn next_number(versions: &[Arc<Version>]) -> Answer<i32> {
     let last = versions.last().map_or(0, |version| version.number.max(0));
     last.checked_add(1).ok_or_else(|| not_permitted("The subject has no version number left."))
@@ -42,7 +42,7 @@ impl Call<'_> {
         let mut draft = self.draft(subject, versions, &config)?;
         let imports = self.mode(subject) == IMPORT;
         if imports && draft.id.is_some() {
-            // An import copies a version as it is, whatever the config and the earlier versions say.
+            // An import copies a version unchanged, regardless of the config and of earlier versions.
             draft = self.draft(subject, &[], &Config::default())?;
         } else {
             draft.id = draft.id.filter(|id| *id > 0);
@@ -52,7 +52,8 @@ impl Call<'_> {
                 && draft.id.is_none_or(|id| id == version.id)
                 && draft.version.is_none_or(|number| number == version.number)
         });
-        // A known schema is answered in every mode, because serializers register at each start.
+        // Registering an existing schema succeeds in every mode, because serializers do it whenever they
+        // start.
         if let Some(known) = self.find(&draft, candidates.collect())? {
             return Ok(respond(known.registered()));
         }
@@ -119,7 +120,8 @@ impl Call<'_> {
         Ok(append)
     }
 
-    /// Returns the id that a schema has in its context, or else the next one.
+    /// Returns the id that this schema already has, or has reserved, in its context. Otherwise returns the
+    /// next free id.
     fn id_for(&self, context: &str, content: &Content, notes: &Notes) -> Answer<i32> {
         let state = self.registry.state();
         let mut ids =
@@ -161,15 +163,17 @@ impl Call<'_> {
         };
         let append = self.store(&Version::new(subject, number, id, content), "import", notes)?;
         let Some(awaited) = append.awaited_id else { return Ok(append) };
-        // A mark would bar all lower ids, and so end a migration for good.
+        // Skipping the missing id would write an id marker, which rules out importing any lower id and would
+        // make it impossible to finish a migration. Refuse this import instead.
         let refusal = not_permitted(&format!(
             "The schema with the id {awaited} is missing, because its write has failed or is lost. Send that \
-             schema again first. To give it up, register a new schema in this context without IMPORT mode."
+             schema again first. To abandon it, register a new schema in this context without IMPORT mode."
         ));
         Ok(Append { records: Vec::new(), warnings: Vec::new(), response: Some(refusal), ..append })
     }
 
-    /// Keeps the sent text if possible, because its GUID may be in records.
+    /// Returns the content to store for an import. The text is kept as it was sent if possible, because
+    /// existing records may carry the GUID that is computed from it.
     fn imported_content(&self, draft: &Draft<'_>) -> Answer<Arc<Content>> {
         let parsed = self.parse_draft(draft)?;
         let sent = &draft.sent;
@@ -181,7 +185,8 @@ impl Call<'_> {
         Ok(Arc::new(Content::new(&sent.format, text, sent.references.to_vec(), sent.contract.clone())))
     }
 
-    /// Returns the records of a version, or first those that skip lost ids.
+    /// Returns the append that stores a version. If the topic is missing reserved ids, returns the append
+    /// that skips them instead.
     fn store(&self, version: &Version, verb: &str, notes: &Notes) -> Answer<Append> {
         let Version { subject, number, id, .. } = version;
         let context = version.context();

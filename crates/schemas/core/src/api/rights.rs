@@ -1,4 +1,5 @@
-//! The checks of a user's rights. They come before the first look at a subject, so a refusal reveals nothing.
+//! Checks a user's permissions. The checks run before a subject is read, so that a denial reveals nothing
+//! about it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,7 +13,8 @@ use crate::{
     version::Version,
 };
 
-/// Whether the user may read a version, by subject and number. So a request visits each version once.
+/// Caches whether the user may read a version, keyed by subject and version number, so that a request visits
+/// each version only once.
 pub(super) type Verdicts = BTreeMap<(Arc<str>, i32), bool>;
 
 impl Call<'_> {
@@ -28,7 +30,8 @@ impl Call<'_> {
         Err(Response::forbidden(Denied { operation, topic: Some(topic.into()) }))
     }
 
-    /// Requires the right for changes that concern more than one subject.
+    /// Requires `ALTER_CONFIGS` on the cluster, which is needed for changes that affect more than one
+    /// subject.
     pub(super) fn require_cluster(&self) -> Answer<()> {
         let operation = Operation::AlterConfigs;
         if self.rights.allows(operation, Resource::Cluster) {
@@ -37,7 +40,8 @@ impl Call<'_> {
         Err(Response::forbidden(Denied { operation, topic: None }))
     }
 
-    /// Returns the subject that a name stands for. An alias needs both rights, and does not chain.
+    /// Authorizes the operation and resolves an alias, returning the actual subject. The user needs the
+    /// permission on both the alias and its target. An alias of the target is not followed.
     pub(super) fn enter(&self, name: &str, operation: Operation) -> Answer<String> {
         self.require(operation, name)?;
         match self.own_config(name).and_then(|config| config.alias) {
@@ -50,10 +54,12 @@ impl Call<'_> {
         }
     }
 
-    /// True if the user may read the version's subject, or that of a schema that uses the version.
+    /// True if the user may read the version's subject, or the subject of a schema that references the
+    /// version directly or indirectly.
     pub(super) fn may_read_version(&self, version: &Arc<Version>) -> bool {
         let mut verdicts = self.verdicts.borrow_mut();
-        // The versions that lead from the first one to the current one, which references them all.
+        // The chain of referrers from the first version to the current one. The current one references them
+        // all, so they are all readable if it is.
         let mut path = Vec::new();
         let mut waiting = vec![(version.clone(), 0)];
         while let Some((version, depth)) = waiting.pop() {
@@ -74,9 +80,11 @@ impl Call<'_> {
         false
     }
 
-    /// Answers a user without a right on the subject, if one of the user's schemas references the version.
+    /// Serves a read for a user who has no permission on the subject, provided that a schema which the user
+    /// may read references the version.
     ///
-    /// Deserializers fetch references by subject and number, and serializers look them up by their text.
+    /// This is needed because deserializers fetch referenced schemas by subject and version number, and
+    /// serializers look them up by their text.
     pub(super) fn read_as_reference(&self, subject: &str, action: Action) -> Option<String> {
         match action {
             Action::Get(which @ Which::Number(_), shape) => {

@@ -1,4 +1,4 @@
-//! Reads and changes the config and the mode of a subject, of a context, or of all.
+//! Reads and changes the config and the mode of a subject, of a context, or of the whole registry.
 
 use super::{Call, respond};
 use crate::{
@@ -11,10 +11,10 @@ use crate::{
     subject::{self, ALL_CONTEXTS},
 };
 
-/// Maximum characters of a config in the audit log. The rest is left out.
+/// Maximum number of characters of a config in the audit log. A longer one is truncated.
 const MAX_AUDIT_CHARS: usize = 1000;
 
-/// Returns the words for a scope in the audit log.
+/// Describes a scope for the audit log.
 fn describe(scope: &str) -> String {
     match subject::split(scope) {
         _ if scope.is_empty() => "the registry".into(),
@@ -37,7 +37,8 @@ impl Call<'_> {
         Some(Config::stored(&value))
     }
 
-    /// Returns the config that is in effect. Each setting but the alias is inherited on its own.
+    /// Returns the effective config. Each setting is inherited separately, except for the alias, which is
+    /// never inherited.
     pub(super) fn config(&self, scope: &str) -> Config {
         let mut config = self.own_config(scope).unwrap_or_default();
         let alias = config.alias.take();
@@ -58,7 +59,8 @@ impl Call<'_> {
         modes.min_by_key(|mode| mode != READONLY_OVERRIDE).unwrap_or_else(|| READWRITE.into())
     }
 
-    /// Checks that the mode allows changes. An unknown mode of another registry does not.
+    /// Checks that the mode allows changes. An unknown mode, stored by another registry, is treated as
+    /// read-only.
     pub(super) fn check_writable(&self, scope: &str) -> Answer<()> {
         match self.mode(scope).as_str() {
             READWRITE | IMPORT => Ok(()),
@@ -70,7 +72,8 @@ impl Call<'_> {
         }
     }
 
-    /// Every user may read the global settings, because each subject shows them as its defaults.
+    /// Checks that the user may read a scope's settings. Everyone may read the global settings, because they
+    /// are visible as the defaults of any subject.
     fn require_reading(&self, scope: &str) -> Answer<()> {
         let on_cluster = |operation| self.rights.allows(operation, Resource::Cluster);
         match scope {
@@ -107,7 +110,7 @@ impl Call<'_> {
         Ok(shown.with_level_of(&effective).write(Object::new(), "compatibilityLevel").end())
     }
 
-    /// Changes the settings that the request has, and keeps the others.
+    /// Updates the settings that the request contains, and keeps the others.
     pub(super) fn put_config(&self, scope: &str) -> Answer<Decision> {
         self.require_altering(scope)?;
         subject::check_scope(scope)?;
@@ -115,7 +118,7 @@ impl Call<'_> {
         if let Some(alias) = requested.alias.as_deref().filter(|alias| !alias.is_empty()) {
             let target = subject::qualify(subject::context_of(scope), alias);
             if subject::is_wide(scope) || subject::is_wide(&target) {
-                return Err(Code::InvalidConfig.says("An alias leads from a subject to another subject."));
+                return Err(Code::InvalidConfig.says("An alias and its target must both be subjects."));
             }
             subject::check_scope(&target)?;
         }
@@ -192,7 +195,8 @@ impl Call<'_> {
 
     fn put(&self, key: Key, value: String, body: String, audit: String) -> Answer<Decision> {
         let records = vec![key.record(value)];
-        // An administrator can still lock a full registry.
+        // Global settings are exempt from the limit, so that an administrator can still make a full registry
+        // read-only.
         if !key.name.is_empty() {
             self.check_room(&records)?;
         }

@@ -18,7 +18,8 @@ pub(super) fn subject_not_found(subject: &str) -> Response {
     Code::SubjectNotFound.says(&format!("Subject '{subject}' not found."))
 }
 
-/// Returns the versions that a read sees, the newest one first. A subject without any is not found.
+/// Returns the versions that are visible to a read, newest first. Fails with "subject not found" if there are
+/// none.
 pub(super) fn visible<'a>(
     subject: &str,
     versions: &'a [Arc<Version>],
@@ -48,14 +49,15 @@ pub(super) fn select<'a>(
 }
 
 impl Call<'_> {
-    /// Returns the form that the parameter `format` asks for, if the version's format has that form.
+    /// Returns the form requested with the `format` query parameter, if the version's schema type supports
+    /// it.
     pub(super) fn other_form(&self, version: &Version) -> Option<Form> {
         self.query.format.filter(|form| {
             matches!((form, &*version.content.format), (Form::Serialized, PROTOBUF) | (Form::Resolved, AVRO))
         })
     }
 
-    /// Returns a version as the body of a response. A schema that cannot be parsed keeps its stored text.
+    /// Renders a version as a response body. If the schema cannot be parsed, its stored text is returned.
     pub(super) fn show(&self, version: &Version, shape: Shape) -> String {
         let printed = self.other_form(version).and_then(|form| Some(self.parse(version).ok()?.print(form)));
         let text = printed.map_or(Cow::Borrowed(&*version.content.text), Cow::Owned);

@@ -1,6 +1,6 @@
-//! The limits for the work of one search, or of one check.
+//! Limits the work of one search for a schema, or of one compatibility check.
 //!
-//! Sizes alone are no limit: two small schemas can take millions of steps to compare.
+//! Both bytes and steps are counted, because even two small schemas can take millions of steps to compare.
 
 use std::cell::Cell;
 
@@ -10,7 +10,7 @@ use ottla_schema_format::limits::MAX_STEPS;
 const MAX_WORK_BYTES: usize = 32 << 20;
 /// Maximum steps of all parses and comparisons. Beyond them, the request fails.
 const MAX_WORK_STEPS: usize = 8 * MAX_STEPS;
-/// The least bytes that a parse or a comparison counts as. So a check makes at most 4,096 of them.
+/// The minimum number of bytes charged for a parse or a comparison, which limits a check to 4,096 of them.
 const MIN_WORK_BYTES: usize = 8 << 10;
 
 /// The work that a request has done so far.
@@ -21,12 +21,13 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Counts a parse or a comparison before it begins. True if the request may still do it.
+    /// Charges a parse or a comparison before it begins. Returns true if the request is still within its
+    /// limits.
     pub(super) fn may_begin(&self, bytes: usize) -> bool {
         self.may_scan(bytes.max(MIN_WORK_BYTES))
     }
 
-    /// Counts bytes that are only read once. True if the request may still do that.
+    /// Charges bytes that are only scanned once. Returns true if the request is still within its limits.
     pub(super) fn may_scan(&self, bytes: usize) -> bool {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         !self.is_exhausted()

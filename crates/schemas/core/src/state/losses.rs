@@ -1,4 +1,5 @@
-//! Compares the topic with the [notes](crate::note), and skips the ids that the topic has lost.
+//! Detects lost records by comparing the topic with the [id reservations](crate::note), and skips the lost
+//! ids so that they are never assigned to another schema.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +13,12 @@ use crate::{
     subject::{DEFAULT_CONTEXT, FLOOR_CONTEXT, MAX_CONTEXTS},
 };
 
-/// The result of comparing a context with its note.
+/// The result of comparing a context with its reservation.
 enum Finding {
-    /// No noted id can be given again. The note describes the topic as it is.
+    /// No reserved id can be assigned again. Contains a reservation that describes the topic's current state.
     Whole(Note),
-    /// Only the last noted id is missing. Its record may be on the way, or its write may have failed.
+    /// Only the most recently reserved id is missing. Its record may still be in flight, or the write may
+    /// have failed.
     LacksLast,
     /// The topic has lost records.
     Lost,
@@ -34,7 +36,8 @@ impl State {
         if now.mark > 0 && now.mark >= noted.highest {
             return Finding::Whole(now);
         }
-        // A later mark would lie above all noted ids, and each permanent deletion above a mark writes one.
+        // A marker written after the reservation would be above all reserved ids, and every hard deletion of
+        // an id above the marker writes a new one. So here, no missing id can be explained by a deletion.
         let last = noted.last.as_ref().map(|(id, _)| *id);
         let absent = last.filter(|id| self.versions.users(context, *id).next().is_none());
         let has_others = now.mark == noted.mark
@@ -47,17 +50,18 @@ impl State {
         }
     }
 
-    /// Returns the id that is noted for this schema, if the topic still lacks it.
+    /// Returns the id that is reserved for this schema, if its record is not in the topic yet.
     pub(crate) fn reserved_id(&self, notes: &Notes, context: &str, content: &Content) -> Option<i32> {
         let noted = note::of(notes, context);
         let (id, _) = noted.last.as_ref().filter(|(_, schema)| *schema == note::fingerprint(content))?;
         matches!(self.compare(context, &noted), Finding::LacksLast).then_some(*id)
     }
 
-    /// Returns the note that must be stored before a schema gets this id, if any.
+    /// Returns the reservation, if any, that must be stored before a schema gets this id.
     ///
     /// # Errors
-    /// The topic lacks noted ids. The records that skip them come first.
+    /// The topic is missing reserved ids. The error is the append that skips them, which must be written
+    /// first.
     pub(crate) fn reserve(
         &self,
         notes: &Notes,
@@ -78,11 +82,11 @@ impl State {
         Ok(Some(Note { highest: now.highest.max(id), count: now.count + 1, last, ..now }))
     }
 
-    /// Returns the mark that lies above all noted ids of a context.
+    /// Returns the append of an id marker above all reserved ids of a context.
     fn skip(&self, context: &str, noted: &Note) -> Append {
         let id = self.versions.highest_id(context).max(noted.highest).saturating_add(1);
         let warning = format!(
-            "the topic has lost ids, or a write has failed. The cluster has noted ids up to {}. Register the \
+            "the topic has lost ids, or a write has failed. Ids were reserved up to {}. Register the \
              missing schemas again",
             noted.highest
         );
@@ -90,8 +94,8 @@ impl State {
         Append { warnings: vec![warning], ..self.own_append(vec![mark_at(context, id)], audit) }
     }
 
-    /// Returns marks that move all contexts ahead, if the topic has not followed a restore yet.
-    /// The mark of the floor's context counts for those that the backup does not know.
+    /// After a restore that the topic does not reflect yet, returns id markers that advance every context.
+    /// The marker of `FLOOR_CONTEXT` covers contexts that are missing from the backup.
     pub(super) fn skip_after_restore(&self, notes: &Notes) -> Option<Append> {
         let skipped = note::skipped(notes);
         if skipped <= self.floor() {
@@ -111,7 +115,7 @@ impl State {
         })
     }
 
-    /// Returns the mark for the first context that has lost records.
+    /// Returns the id marker for the first context that has lost records.
     pub(super) fn skip_after_loss(&self, notes: &Notes) -> Option<Append> {
         note::contexts(notes).find_map(|context| {
             let noted = note::of(notes, context);
@@ -119,7 +123,8 @@ impl State {
         })
     }
 
-    /// Returns the notes that lag behind the topic, as after a takeover.
+    /// Returns updates for the reservations that are behind the topic, as after a takeover from another
+    /// registry.
     pub(super) fn renew_notes(&self, notes: &Notes) -> Option<Append> {
         let contexts = self.versions.contexts().keys().filter(|context| note::is_noted(context));
         let renewed = contexts.take(MAX_CONTEXTS + 1).filter_map(|context| {
@@ -128,13 +133,14 @@ impl State {
             let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
             differs.then(|| note::write(notes, context, now))
         });
-        // The other notes copy this number. With a lower one, they would seem older than a restore.
+        // `SKIPPED` is updated first, because each reservation copies it. With a lower value, the
+        // reservations would appear to predate a restore.
         let notes = if self.floor() > note::skipped(notes) {
             vec![SKIPPED.write(notes, Some(&self.floor())).ok()?]
         } else {
             renewed.collect::<Result<_, _>>().ok()?
         };
-        (!notes.is_empty()).then(|| Append { notes, ..self.own_append(Vec::new(), "note the ids".into()) })
+        (!notes.is_empty()).then(|| Append { notes, ..self.own_append(Vec::new(), "reserve the ids".into()) })
     }
 
     /// Returns the number of ids that the topic has skipped for restores.

@@ -1,33 +1,35 @@
-//! The bytes of the keys that have a value in the log.
+//! Tracks the exact bytes ("spellings") of each key that has a value in the log.
 //!
-//! Compaction compares bytes, and registries spell keys differently. A deletion needs a tombstone for each
-//! spelling. Otherwise the value comes back when the tombstone is gone.
+//! Registry implementations encode the same key differently, for example with its JSON members in another
+//! order, and log compaction compares keys byte by byte. A deletion therefore needs a tombstone for each
+//! encoding. Otherwise the value would reappear once compaction has removed the tombstone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Record, key::Key};
 
-/// Estimated memory of a spelling, besides its texts.
+/// Estimated memory overhead of one encoding, excluding the key's name and bytes.
 const SPELLING_BYTES: usize = 400;
 
-/// Nearly all versions have only our own spelling. It is implied, and takes no memory.
+/// The encodings of each key. Nearly all versions have only Ottla's own encoding, which is left implicit to
+/// save memory.
 #[derive(Debug, Default)]
 pub(super) struct Spellings {
     known: BTreeMap<Key, BTreeSet<Box<[u8]>>>,
-    /// Keys that are deleted, but still have a value in the log.
+    /// Keys that were deleted, but still have a value in the log under some encoding.
     strays: BTreeSet<Key>,
     bytes: usize,
 }
 
 impl Spellings {
-    /// Lists the implied spelling of a version that is about to change.
+    /// Stores the implicit encoding of a version explicitly, before that version is replaced or removed.
     pub(super) fn imply(&mut self, key: &Key) {
         if !self.known.contains_key(key) {
             self.insert(key.clone(), &key.bytes());
         }
     }
 
-    /// Notes a record with a value.
+    /// Tracks a record that has a value.
     pub(super) fn add(&mut self, key: Key, bytes: &[u8], has_version: bool) {
         self.strays.remove(&key);
         let is_alone = self.known.get(&key).is_none_or(|all| all.len() == 1 && all.contains(bytes));
@@ -38,13 +40,13 @@ impl Spellings {
         }
     }
 
-    /// Notes a tombstone.
+    /// Tracks a tombstone.
     pub(super) fn remove(&mut self, key: Key, bytes: &[u8]) {
         self.forget(&key, bytes);
         self.abandon(key);
     }
 
-    /// Notes that a key is deleted, so that its remaining spellings need tombstones.
+    /// Marks a key as deleted, so that its remaining encodings get tombstones.
     pub(super) fn abandon(&mut self, key: Key) {
         if self.known.contains_key(&key) {
             self.strays.insert(key);

@@ -1,10 +1,13 @@
-//! Records that keep ids from being given twice, and deleted values from coming back.
+//! Maintenance records, which keep ids from being assigned twice and deleted values from reappearing.
 //!
-//! A registry counts on from the highest id in the log. Compaction removes that id after a hard deletion. So
-//! a *mark* takes the next id: a soft-deleted schema under a reserved subject. Other registries count on from
-//! the mark too. It has an id of its own, so that they never serve it in place of a deleted schema.
+//! A registry assigns the id after the highest one in the log. After a hard deletion, compaction can remove
+//! the record with that id, so it would be assigned again. To prevent this, Ottla writes an *id marker*
+//! (`mark` in the code): a soft-deleted schema under a reserved subject, which takes the next id. Other
+//! registry implementations continue after the marker too. It has an id of its own so that they never serve
+//! it in place of a deleted schema.
 //!
-//! The mark lies above all ids that were deleted for good, or lost. So an import takes no unused id up to it.
+//! The marker is above all ids that were permanently deleted or lost, so an import may not use any free id up
+//! to and including the marker's.
 
 use std::sync::Arc;
 
@@ -21,12 +24,12 @@ use crate::{
 const MARK_SCHEMA: &str = r#"{"type":"record","name":"OttlaHighestId","fields":[]}"#;
 
 impl State {
-    /// Returns the mark that lies just above the highest id of a context.
+    /// Returns an id marker just above the highest id of a context.
     pub(crate) fn mark(&self, context: &str) -> Record {
         mark_at(context, self.versions.highest_id(context).saturating_add(1))
     }
 
-    /// Returns the next records or notes that the registry needs for itself.
+    /// Returns the next maintenance records or reservations to write, if there are any.
     pub(crate) fn upkeep(&self, notes: &Notes) -> Option<Append> {
         self.skip_after_restore(notes)
             .or_else(|| self.complete_takeover())
@@ -34,7 +37,7 @@ impl State {
             .or_else(|| self.renew_notes(notes))
     }
 
-    /// Returns the marks and tombstones that the records of another registry lack.
+    /// Returns the id markers and tombstones that are missing from a log written by another registry.
     fn complete_takeover(&self) -> Option<Append> {
         let unmarked = self.versions.contexts().iter().filter(|(_, context)| {
             context.highest > context.mark.max(0) && context.users(context.highest, "").next().is_none()
@@ -50,7 +53,7 @@ impl State {
     }
 }
 
-/// Returns the mark of a context with this id.
+/// Returns the record of a context's id marker with this id.
 pub(super) fn mark_at(context: &str, id: i32) -> Record {
     let content = Content::new(AVRO, MARK_SCHEMA.into(), Vec::new(), Contract::default());
     Version::new(&subject::join(context, ID_MARK), MARK_VERSION, id, Arc::new(content)).record(true)

@@ -1,6 +1,6 @@
-//! All versions, by subject, by id, by GUID, and by the versions that they reference.
+//! All versions, indexed by subject, by id, by GUID, and by the versions that they reference.
 //!
-//! The tables are trees, because a hash table stalls its readers while it grows.
+//! The indexes are B-trees, because resizing a hash table would stall readers.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -15,7 +15,7 @@ use crate::{
     version::Version,
 };
 
-/// Estimated memory of a version with its entries in the tables, besides its texts.
+/// Estimated memory overhead of a version and its index entries, excluding its strings.
 const VERSION_BYTES: usize = 384;
 /// Estimated memory of a subject, a context, or an entry of `referrers`, besides its name.
 const ENTRY_BYTES: usize = 160;
@@ -25,20 +25,20 @@ const ENTRY_BYTES: usize = 160;
 pub(crate) struct Context {
     /// The highest id that a record has ever had.
     pub(crate) highest: i32,
-    /// The id in the record of [`subject::ID_MARK`], or 0.
+    /// The id of the context's id marker (the record of [`subject::ID_MARK`]), or 0 if there is none.
     pub(crate) mark: i32,
     /// The versions by id, subject and number.
     users: BTreeMap<(i32, Arc<str>, i32), Arc<Version>>,
 }
 
 impl Context {
-    /// Returns the versions that have an id, from the subject `first` on.
+    /// Returns the versions that have this id, ordered by subject and starting at the subject `first`.
     pub(crate) fn users(&self, id: i32, first: &str) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
         let from = self.users.range((id, Arc::from(first), i32::MIN)..);
         from.map(|(_, version)| version).take_while(move |version| version.id == id)
     }
 
-    /// Returns the number of ids above `floor` that a version has.
+    /// Returns the number of distinct ids above `floor` that are in use.
     pub(crate) fn count_above(&self, floor: i32) -> usize {
         let mut last = floor;
         let ids = self.users.range((floor, Arc::default(), i32::MIN)..).map(|(key, _)| key.0);
@@ -57,9 +57,11 @@ pub(crate) struct Versions {
     contexts: BTreeMap<Arc<str>, Context>,
     /// The number of versions for each GUID, context and id.
     guids: BTreeMap<(Guid, Arc<str>, i32), usize>,
-    /// The number of versions that share each schema. With the GUID, a search follows few pointers.
+    /// Interns schemas, with the number of versions that share each. The GUID is repeated in the key so that
+    /// a search rarely has to follow the pointer.
     contents: BTreeMap<(Guid, Arc<Content>), usize>,
-    /// The versions by the subject and number that they reference, and then by their own.
+    /// The versions that have references, keyed by the referenced subject and version number and then by
+    /// their own.
     referrers: BTreeMap<(String, i32, Arc<str>, i32), Arc<Version>>,
     stats: Stats,
 }
@@ -99,36 +101,37 @@ impl Versions {
         &self.contexts
     }
 
-    /// Returns the id above which a context gives out new ones.
+    /// Returns the id above which new ids are assigned in this context.
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
         let highest = |name| self.context(name).map_or(0, |context| context.highest);
         highest(context).max(highest(FLOOR_CONTEXT))
     }
 
-    /// True if a schema that is gone may have had this id: a deleted one, or one that a backup has lacked.
+    /// True if this id may have belonged to a schema that was permanently deleted, lost, or missing from a
+    /// restored backup.
     pub(crate) fn may_be_retired(&self, context: &str, id: i32) -> bool {
         let mut contexts = [context, FLOOR_CONTEXT].into_iter().filter_map(|name| self.context(name));
         contexts.any(|context| context.mark > 0 && id <= context.mark)
     }
 
-    /// Returns the versions that have an id.
+    /// Returns the versions that have this id.
     pub(crate) fn users(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
         self.context(context).into_iter().flat_map(move |context| context.users(id, ""))
     }
 
-    /// Returns the contexts and ids that have a GUID. The default context comes first.
+    /// Returns each context and id under which this GUID is registered, starting with the default context.
     pub(crate) fn places(&self, guid: Guid) -> impl Iterator<Item = (&Arc<str>, i32)> {
         let from = self.guids.range((guid, Arc::from(DEFAULT_CONTEXT), i32::MIN)..);
         from.take_while(move |(key, _)| key.0 == guid).map(|(key, _)| (&key.1, key.2))
     }
 
-    /// Returns the ids that have a GUID in a context.
+    /// Returns the ids under which this GUID is registered in a context.
     pub(crate) fn ids(&self, guid: Guid, context: &str) -> impl Iterator<Item = i32> + use<'_> {
         let context = Arc::<str>::from(context);
         self.guids.range((guid, context.clone(), i32::MIN)..=(guid, context, i32::MAX)).map(|(key, _)| key.2)
     }
 
-    /// Returns the versions that reference a version, with the soft-deleted ones.
+    /// Returns the versions that reference a version, including soft-deleted ones.
     pub(crate) fn referrers<'a>(&'a self, of: &'a Version) -> impl Iterator<Item = &'a Arc<Version>> {
         let from = self.referrers.range((of.subject.to_string(), of.number, Arc::default(), i32::MIN)..);
         from.take_while(|(key, _)| *key.0 == *of.subject && key.1 == of.number).map(|(_, version)| version)
@@ -154,7 +157,7 @@ impl Versions {
         }
     }
 
-    /// Adds a version whose id is noted, and whose number is free.
+    /// Adds a version. Its id must have been passed to `note_id`, and its version number must be unused.
     pub(super) fn insert(&mut self, mut version: Version) {
         debug_assert!(self.get(&version.subject, version.number).is_none(), "the number is free");
         let shared = self.contents.entry((version.content.guid, version.content.clone()));
@@ -239,14 +242,14 @@ fn bytes_of(version: &Version) -> usize {
     VERSION_BYTES + version.unknown.as_ref().map_or(0, |unknown| unknown.len()) + references.sum::<usize>()
 }
 
-/// Counts one more user. True if it is the first one.
+/// Increments a reference count. Returns true for the first reference.
 fn count_up<K: Ord>(entry: Entry<'_, K, usize>) -> bool {
     let count = entry.or_default();
     *count += 1;
     *count == 1
 }
 
-/// Counts one user less. True if it was the last one.
+/// Decrements a reference count. Returns true if that was the last reference.
 fn count_down<K: Ord>(entry: Entry<'_, K, usize>) -> bool {
     let Entry::Occupied(mut entry) = entry else { return false };
     *entry.get_mut() -= 1;

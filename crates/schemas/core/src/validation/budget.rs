@@ -1,18 +1,20 @@
-//! The limits for the work on one batch. A step is about the work for one byte of a payload.
+//! Limits the work of validating one batch. A step is roughly the work for one byte of a payload.
 
-/// Maximum steps on a thread that serves connections. Beyond them, the check begins anew on another thread.
+/// Maximum steps on a thread that serves connections. If they run out, validation restarts on another thread.
 pub(super) const QUICK_STEPS: usize = 128 << 10;
-/// Maximum steps of a batch. Beyond them, the batch is refused, or its other records count as unchecked.
+/// Maximum steps for a batch. If they run out, the batch is refused, or its remaining records count as
+/// unchecked.
 const BATCH_STEPS: usize = 64 << 20;
-/// The steps of each payload besides its bytes. Even an empty one can have a thousand values in Avro.
+/// The fixed cost of each payload, in addition to its bytes. In Avro, even an empty payload can hold a
+/// thousand values.
 pub(super) const RECORD_STEPS: usize = 64;
 
 /// The reason why a pass ends before the last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// The copy lacks a schema, and must catch up.
+    /// The schema is not in the local copy, which must catch up.
     CatchUp,
-    /// The copy lacks a schema, and cannot catch up.
+    /// The schema is not in the local copy, which cannot catch up.
     NoCopy,
     /// The work exceeds the limits of this pass.
     TooMuchWork,
@@ -35,7 +37,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Asks for work that may take milliseconds even for a small input.
+    /// Fails unless this is a long pass. Called before work that may take milliseconds even for a small
+    /// input.
     pub(super) fn begin_long_work(&self) -> Result<(), Stop> {
         if self.may_take_long { Ok(()) } else { Err(Stop::TooMuchWork) }
     }

@@ -7,13 +7,14 @@ use ottla_types::ErrorCode;
 
 /// Maximum invalid records that a refusal lists. Further ones are only counted.
 const MAX_LISTED: usize = 1000;
-/// Bytes of a batch for each listed record after the first. So small requests get small responses.
+/// After the first invalid record, one more is listed per this many bytes of the batch, so that a small
+/// request cannot cause a large response.
 const BYTES_PER_LISTED: usize = 16;
 
 /// The reason why a record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The record names no schema.
+    /// The record has no schema id.
     NoId,
     /// The topic's context has no schema with that id.
     UnknownSchema,
@@ -21,7 +22,7 @@ pub enum Reason {
     WrongSubject,
     /// The stored schema cannot be parsed.
     UnusableSchema,
-    /// The payload does not fit the schema.
+    /// The payload does not match the schema.
     Payload,
 }
 
@@ -30,14 +31,15 @@ impl Reason {
     pub const NAMES: [&str; 5] = ["no_id", "unknown_schema", "wrong_subject", "unusable_schema", "payload"];
 }
 
-/// The numbers of a batch's records by result. A record counts once, with its first fault.
+/// The number of records in a batch for each validation result. An invalid record is counted once, under its
+/// first error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// Valid records.
     pub valid: usize,
     /// Invalid records, by [`Reason`].
     pub invalid: [usize; Reason::NAMES.len()],
-    /// Records without a verdict. Only a topic that counts accepts them.
+    /// Records that could not be checked. They are accepted only in `count` mode.
     pub unchecked: usize,
     /// Index and message of the first invalid records.
     pub listed: Vec<(i32, String)>,

@@ -1,4 +1,5 @@
-//! Finds the schema that a record names, and checks its subject. Soft-deleted versions count.
+//! Finds the schema that a record refers to, and checks that it is registered under the right subject.
+//! Soft-deleted versions are accepted.
 
 use std::sync::Arc;
 
@@ -25,21 +26,22 @@ use crate::{
 const LOOKUP_STEPS: usize = 512;
 /// The steps of parsing, for each byte of the schemas.
 const PARSE_STEPS: usize = 8;
-/// Bytes that the search in the cache compares in one step.
+/// The number of bytes that a cache lookup compares per step.
 const BYTES_PER_STEP: usize = 32;
-/// The references that a failed walk counts as. It does not tell their number.
+/// The number of references charged when resolving them fails, because the actual number is then unknown.
 const FAILED_REFERENCES: usize = 1000;
-/// Maximum ids that are tried for a GUID. Further ones count as unknown.
+/// Maximum number of ids that are tried for one GUID. Further ones are treated as unknown.
 const MAX_IDS: usize = 16;
 
-/// The facts about a schema, or about one message of a Protobuf schema.
+/// The result of looking up a schema, or one message of a Protobuf schema.
 pub(super) struct Known {
     pub(super) id: SchemaId,
-    /// True if the check reads Protobuf's indexes after the id.
+    /// True if validation reads the Protobuf message indexes that follow the id.
     pub(super) has_indexes: bool,
-    /// `None` if they are not read, or malformed.
+    /// The message indexes. `None` if they are not read or are malformed.
     pub(super) indexes: Option<Vec<usize>>,
-    /// The schema, if payloads must fit it. The error is `None` if the copy cannot tell.
+    /// `Ok` if the id is acceptable, with the schema if payloads must be checked against it. `Err(None)` if
+    /// the local copy cannot tell whether it is.
     pub(super) verdict: Result<Option<Arc<Parsed>>, Option<(Reason, String)>>,
 }
 
@@ -65,7 +67,7 @@ impl std::fmt::Display for Name {
     }
 }
 
-/// The reason why a lookup ends without a schema. Texts continue the sentence "The value names the schema 7".
+/// Why a lookup found no usable schema. Each text continues the sentence "The value names the schema 7".
 enum Failure {
     Stop(Stop),
     /// A later record of `_schemas` could change the result.
@@ -79,7 +81,7 @@ impl From<Stop> for Failure {
     }
 }
 
-/// The view of a topic on the registry.
+/// Looks up schemas in the registry according to one topic's validation settings.
 pub(super) struct Lookup<'a> {
     pub(super) registry: Option<&'a Registry>,
     pub(super) freshness: Freshness,
@@ -88,12 +90,12 @@ pub(super) struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    /// Returns the bytes of parsed schemas from which a batch forgets them.
+    /// Returns the total size of parsed schemas above which a batch clears its cached lookup results.
     pub(super) fn max_held_bytes(&self) -> usize {
         self.registry.map_or(0, |registry| registry.settings.max_cache_bytes)
     }
 
-    /// Looks up the schema of a key or value. `field` is that noun.
+    /// Looks up the schema of a key or a value. `field` is `"key"` or `"value"`.
     pub(super) fn find(
         &self,
         field: &str,
@@ -128,7 +130,8 @@ impl Lookup<'_> {
         Ok(Known { verdict: Err(Some((reason, text))), ..known })
     }
 
-    /// Decides about a schema that this copy cannot judge. Without an error, its records stay unchecked.
+    /// Handles a schema that the local copy may be too stale to know. `Ok` means that its records stay
+    /// unchecked.
     fn doubt(&self) -> Result<(), Stop> {
         match self.freshness {
             Freshness::MayLag => Err(Stop::CatchUp),
@@ -137,7 +140,8 @@ impl Lookup<'_> {
         }
     }
 
-    /// Parses a schema, and checks a subject that depends on it. Returns the schema if payloads must fit it.
+    /// Parses a schema and, if the subject name strategy uses the record name, checks its subject. Returns
+    /// the schema if payloads must be checked against it.
     fn schema(
         &self,
         search: &mut Search<'_>,
@@ -175,7 +179,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Returns a version with the schema. If there is a subject's name, the version must be of that subject.
+    /// Returns a version that has this schema. If `name` is given, the version must belong to that subject.
     fn version(&self, name: Option<&str>) -> Result<Arc<Version>, Failure> {
         let subject = name.map(|name| subject::join(self.context, name));
         let state = self.registry.state();
@@ -213,7 +217,7 @@ impl Search<'_> {
         }
     }
 
-    /// Returns a parsed schema. Only a pass that may take long parses one that the cache lacks.
+    /// Returns the parsed schema. On a cache miss, only a long pass may parse it.
     fn parse(&mut self, version: &Version) -> Result<Arc<Parsed>, Failure> {
         let unusable = |error: ottla_schema_format::Invalid| {
             let text = format!("which this broker cannot parse. Register a corrected one. {:.300}", error.0);

@@ -81,7 +81,7 @@ const QUERIES: &[&str] = &[
     "subject=$&subjectPrefix=$&format=serialized&fetchMaxId=true",
     "offset=#&limit=#&key=k&value=#&format=resolved",
 ];
-/// Keys in the spellings of Confluent's registry, of Karapace and of Redpanda.
+/// Keys as Confluent Schema Registry, Karapace and Redpanda encode them.
 const KEYS: &[&str] = &[
     r#"{"keytype":"SCHEMA","subject":"$","version":#,"magic":1}"#,
     r#"{"subject":"$","version":#,"magic":1,"keytype":"SCHEMA"}"#,
@@ -92,7 +92,8 @@ const KEYS: &[&str] = &[
     r#"{"keytype":"CONTEXT","tenant":"default","context":"$","magic":0}"#,
     r#"{"keytype":"OTHER"}"#,
 ];
-/// Keys whose effect depends on earlier records. Another registry may misuse them so that compaction shows.
+/// Keys whose effect depends on earlier records. Another registry can misuse them so that compaction changes
+/// the resulting state.
 const COMMAND_KEYS: &[&str] = &[
     r#"{"keytype":"DELETE_SUBJECT","subject":"$","magic":0}"#,
     r#"{"keytype":"CLEAR_SUBJECT","subject":"$"}"#,
@@ -115,7 +116,7 @@ fn object() -> BoxedStrategy<String> {
     (select(SCHEMAS), member(), member()).prop_map(|(schema, a, b)| format!("{{{schema},{a},{b}}}")).boxed()
 }
 
-/// Cuts off or garbles some of the texts.
+/// Truncates or corrupts some of the texts.
 fn damaged(texts: BoxedStrategy<String>) -> BoxedStrategy<Vec<u8>> {
     let damage = |(text, how, at, byte): (String, u8, Index, u8)| {
         let mut bytes = text.into_bytes();

@@ -61,7 +61,7 @@ fn refuses_request_when_it_is_too_large() {
 fn refuses_references_when_they_exceed_a_limit() {
     let node = &mut Node::new(settings());
     store(node, "D0", 1, &fixed("D0", 1), &[]);
-    // Each level has two ways down, so a walk without memory would take 2^50 steps.
+    // Each level references the next one twice, so a traversal that revisits schemas would take 2^50 steps.
     for level in 1..=50 {
         let name = format!("D{level}");
         store(node, &name, 1, &fixed(&name, 1), &vec![reference(&format!("D{}", level - 1)); 2]);
@@ -115,7 +115,7 @@ fn check_work(format: &str, old: &str, new: &str, few: usize, many: usize) {
 
 #[test]
 fn refuses_check_when_its_comparisons_take_too_many_steps() {
-    // Each of the 3,000 aliases counts for each 256 bytes of the old name: over a million steps in all.
+    // Each of the 3,000 aliases costs a step per 256 bytes of the old name, over a million steps in total.
     let old = json!({"type": "fixed", "name": "F", "namespace": "n".repeat(90_000), "size": 1});
     let aliases: Vec<_> = (0..3000).map(|at| format!("A{at}")).collect();
     let new = json!({"type": "fixed", "name": "F", "aliases": aliases, "size": 1});

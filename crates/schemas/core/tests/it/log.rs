@@ -41,7 +41,7 @@ pub(crate) fn restore(notes: &mut Notes, skipped: i32) {
     SKIPPED.write(notes, Some(&skipped)).unwrap().apply(notes);
 }
 
-/// Stores the notes of an append as the controller does. False after a conflict.
+/// Stores the id reservations of an append as the controller does. Returns false on a conflict.
 pub(crate) fn store_notes(notes: &mut Notes, append: &Append) -> bool {
     let is_accepted = append.notes.iter().all(|write| notes.get(&write.key) == write.expected.as_ref());
     if is_accepted {
@@ -88,7 +88,8 @@ impl Log {
         registry.advance_to(end);
     }
 
-    /// Returns all that a registry shows of the subjects in this log, and the next id of each context.
+    /// Returns everything that a registry reports about the subjects in this log, and the next id of each
+    /// context.
     pub(crate) fn view(&self, registry: &Registry) -> Vec<String> {
         let keys = self.records.values().filter_map(|it| serde_json::from_slice::<Value>(&it.key).ok());
         let subjects: BTreeSet<_> = keys.filter_map(|key| key["subject"].as_str().map(encode)).collect();
@@ -97,7 +98,7 @@ impl Log {
             targets.extend([format!("/config/{subject}"), format!("/mode/{subject}")]);
         }
         let mut view: Vec<_> = targets.iter().map(|it| format!("{it} {}", read(registry, it).body)).collect();
-        // The first notes have the highest id of each context.
+        // The initial reservations reveal the highest id of each context.
         let notes = registry.upkeep(&Notes::new()).unwrap_or_default().notes;
         view.extend(notes.iter().map(|write| format!("{write:?}")));
         view
@@ -115,7 +116,8 @@ pub(crate) struct Node {
     pub(crate) notes: Notes,
     /// The appends with records so far.
     pub(crate) appends: Vec<Append>,
-    /// The number of records that requests have written, without the upkeep that came first.
+    /// The number of records that requests have written, excluding the maintenance records that preceded
+    /// them.
     pub(crate) requested: usize,
 }
 
@@ -150,7 +152,7 @@ impl Node {
         }
     }
 
-    /// Serves a request as the driver does. The light path must agree with the heavy one.
+    /// Serves a request as the driver does, and checks that the fast path agrees with the slow path.
     pub(crate) fn serve(&mut self, request: &Request, rights: &dyn Rights) -> Response {
         let quick = self.registry.answer_quickly(request, rights);
         let response = loop {
@@ -177,7 +179,7 @@ impl Node {
         request(method, target, body).map_or_else(|error| error, |request| self.serve(&request, &AllRights))
     }
 
-    /// Checks that a load shows the same after a compaction up to `end`.
+    /// Checks that loading the log after a compaction up to `end` yields the same state.
     pub(crate) fn check_compaction(&self, end: i64, horizon: i64) {
         let mut compacted = self.log.clone();
         compacted.compact(end, horizon);

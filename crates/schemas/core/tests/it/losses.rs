@@ -1,4 +1,5 @@
-//! Registrations and imports while the topic loses any records, writes fail, and old backups come back.
+//! Checks that no id is assigned twice while the topic loses arbitrary records, writes fail, and old backups
+//! are restored.
 
 use std::{
     collections::BTreeMap,
@@ -19,16 +20,16 @@ const STEPS: usize = 150;
 struct World {
     seed: u64,
     draws: u64,
-    /// False for the planted fault: the notes go with the end of the log.
+    /// False injects a bug: the id reservations are lost together with the end of the log.
     has_notes: bool,
     log: Log,
     notes: Notes,
-    /// The notes that a node with old metadata has.
+    /// The reservations as a node with stale metadata sees them.
     old_notes: Notes,
-    /// The parts of a backup are from different moments.
+    /// The log and the reservations in a backup are captured at different times.
     backup: (Log, Notes),
     restores: i32,
-    /// An append whose notes are stored, and whose records are late.
+    /// An append whose reservations are stored, but whose records are delayed.
     late: Option<Append>,
     /// The schema of each context and id that has ever been in the log.
     given: BTreeMap<(bool, i64), String>,
@@ -137,7 +138,7 @@ impl World {
     }
 }
 
-/// Returns the number of given ids.
+/// Returns the number of assigned ids.
 fn run(seed: u64, has_notes: bool) -> Result<usize, String> {
     let mut world = World { seed, has_notes, ..World::default() };
     (0..STEPS).try_for_each(|_| world.step())?;

@@ -1,4 +1,4 @@
-//! An oracle with its own records of the log and of the answers. It never asks the registry.
+//! A test oracle that keeps its own model of the log and of the responses. It never queries the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +18,12 @@ struct Entry {
     references: Vec<Place>,
 }
 
-/// An error names the broken promise.
+/// The model. Its errors name the violated invariant.
 #[derive(Default)]
 pub(crate) struct Oracle {
-    /// The text and the references of each id that has ever been in a record or in an answer.
+    /// The text and the references of each id that has ever appeared in a record or a response.
     schemas: BTreeMap<Id, String>,
-    /// The ids that were deleted for good.
+    /// The ids that were deleted permanently.
     gone: BTreeSet<Id>,
     versions: BTreeMap<Place, Entry>,
 }
@@ -37,7 +37,7 @@ fn place(value: &Value) -> Place {
 }
 
 impl Oracle {
-    /// Notes that an id names a schema. `schema` is the body of a request or of an answer.
+    /// Records that an id identifies a schema. `schema` is the body of a request or a response.
     pub(crate) fn names(&mut self, subject: &str, id: &Value, schema: &Value) -> Result<(), String> {
         let id = id_in(subject, id);
         let schema = format!("{} {}", schema["schema"], schema["references"]);
@@ -99,7 +99,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a copy's list of all schemas, with the soft-deleted ones.
+    /// Checks a copy's list of all schemas, including the soft-deleted ones.
     pub(crate) fn check_list(&mut self, list: &Value) -> Result<(), String> {
         let mut listed = Vec::new();
         for entry in list.as_array().unwrap() {

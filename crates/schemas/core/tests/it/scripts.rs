@@ -2,16 +2,17 @@
 //!
 //! - `METHOD PATH [BODY]` sends a request. A text between backticks becomes a JSON string.
 //! - `RECORD KEY [=> VALUE]` appends a record of another registry.
-//! - `USER [OPERATION:TOPIC ...]` sets the rights. `USER all` has all, and the topic `!` is the cluster.
-//! - `COMPACT` compacts the whole log, drops its tombstones, and loads it anew.
-//! - `UPKEEP` appends the registry's own records.
-//! - `LOSE OFFSET...` removes records, and loads the log anew. `NOTES` prints the notes.
-//! - `FORGET` deletes all notes. `NEWER KEY` stores a note in the format of a newer version.
-//! - `RESTORE NUMBER` notes how many ids all restores have skipped.
+//! - `USER [OPERATION:TOPIC ...]` sets the permissions. `USER all` grants all, and the topic `!` is the
+//!   cluster.
+//! - `COMPACT` compacts the whole log, drops its tombstones, and reloads it.
+//! - `UPKEEP` appends the registry's maintenance records.
+//! - `LOSE OFFSET...` removes records and reloads the log. `NOTES` prints the id reservations.
+//! - `FORGET` deletes all reservations. `NEWER KEY` stores one in the format of a newer version.
+//! - `RESTORE NUMBER` sets how many ids all restores have skipped.
 //! - `SKIPPED` prints the number of skipped records.
 //!
-//! The tag `quiet` prints nothing, and requires success. `how` prints the needs of a request.
-//! After each block, a compacted log must load to the same state.
+//! The tag `quiet` prints nothing and requires success. The tag `how` prints whether a request takes the fast
+//! path or must catch up. After each block, loading the compacted log must yield the same state.
 
 use std::{error::Error, fmt::Write as _, path::Path};
 

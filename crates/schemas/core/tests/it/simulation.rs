@@ -1,4 +1,5 @@
-//! Three copies follow one log, with lag, conflicts, lost answers, restarts and compaction.
+//! Simulates three registries that follow one log, with lag, conflicts, lost responses, restarts and
+//! compaction.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -14,7 +15,7 @@ use crate::{
 const SUBJECTS: [&str; 4] = ["base", "a", "b", ":.team:a"];
 const STEPS: usize = 400;
 
-/// A mistake of the driver or of the core, which the oracle must find.
+/// A bug injected into the driver or the core, which the oracle must detect.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
     None,
@@ -45,7 +46,7 @@ struct World<'a> {
     draws: u64,
     log: Log,
     notes: Notes,
-    /// The notes that a node with old metadata has.
+    /// The id reservations as a node with stale metadata sees them.
     old_notes: Notes,
     copies: [Registry; 3],
     /// The appends on their way to the leader.
@@ -114,7 +115,7 @@ impl World<'_> {
         }
         let copy = &self.copies[at];
         if self.fault != Fault::None {
-            // Real notes would hide the planted faults. These only repeat the copy.
+            // Real reservations would mask the injected bugs, so use ones that merely reflect this copy.
             self.old_notes.clear();
             store_notes(&mut self.old_notes, &copy.upkeep(&Notes::new()).unwrap_or_default());
         }

@@ -53,7 +53,7 @@ fn node(schemas: &[(&str, &str, &str)]) -> Node {
     node
 }
 
-/// The circumstances of a batch for the topic `t`.
+/// The conditions under which a batch for the topic `t` is validated.
 #[derive(Clone)]
 struct Check<'a> {
     registry: Option<&'a Registry>,
@@ -161,7 +161,7 @@ fn reads_the_guid_and_the_indexes_of_the_last_header() {
     let guid = u128::from_str_radix(&guid, 16).unwrap();
     let header =
         |guid: u128, indexes: &[u8]| ("__value_schema_id", [&[1], &guid.to_be_bytes()[..], indexes].concat());
-    // Only the nested message takes bytes that are no text.
+    // Only the nested message accepts bytes that are not valid UTF-8.
     let sent = |headers| Sent(None, Some(b"\x0a\x01\xff".into()), headers);
     let line = || header(guid, &[4, 2, 0]);
     let records = [

@@ -1,4 +1,4 @@
-//! The reason why a value does not fit. Only the one that ends the check becomes a text.
+//! Why a value does not match a schema. Only the failure that ends the validation is formatted as a message.
 
 use ottla_schema_format::Invalid;
 use serde_json::Number;
@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) struct Failure<'a> {
     rule: Rule<'a>,
-    /// The way to the value, from the inside out.
+    /// The path to the value, innermost segment first.
     pub(super) path: Vec<Segment<'a>>,
 }
 
@@ -20,7 +20,7 @@ pub(super) enum Segment<'a> {
     Name(&'a str),
 }
 
-/// A keyword or a limit. Where it has both, the schema's part precedes the payload's.
+/// The violated keyword or limit. Where a variant has both, the schema's value comes before the payload's.
 pub(super) enum Rule<'a> {
     Work,
     Nesting,
@@ -65,7 +65,7 @@ impl<'a> Rule<'a> {
             }
             Self::Values => "\"enum\" or \"const\" does not have this value".into(),
             Self::Bound(keyword, bound, got) => format!("\"{keyword}\" is {bound}, but got {got}"),
-            Self::Multiple(divisor, got) => format!("{got} is no multiple of {divisor}"),
+            Self::Multiple(divisor, got) => format!("{got} is not a multiple of {divisor}"),
             Self::Pattern(pattern) => format!("the string does not match the pattern '{}'", shown(pattern)),
             Self::Unique(index) => {
                 format!("the items must be unique, but item {index} repeats an earlier one")
@@ -83,7 +83,7 @@ impl<'a> Rule<'a> {
 }
 
 impl Failure<'_> {
-    /// True if the check has ended without a verdict.
+    /// True if validation hit a limit, so that it is unknown whether the value matches.
     pub(super) fn is_limit(&self) -> bool {
         matches!(self.rule, Rule::Work | Rule::Nesting)
     }

@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl<'a> Check {
-    /// Applies all subschemas to an array or an object. `role` is its keyword `unevaluated…`.
+    /// Applies all subschemas to an array or an object. `role` is the `unevaluated…` keyword for that kind of
+    /// value.
     pub(super) fn with_rest(
         &mut self,
         part: Part<'a>,
@@ -22,7 +23,7 @@ impl<'a> Check {
         seen: &mut [bool],
     ) -> Outcome<'a> {
         let Some(rest) = part.child(role) else { return self.evaluate(part, value, seen) };
-        // The keyword does not see the results of outer subschemas.
+        // Start with nothing marked, because `unevaluated…` ignores what enclosing subschemas have evaluated.
         self.take(value.len())?;
         let mut own = vec![false; value.len()];
         let guesses = self.guesses;
@@ -124,7 +125,8 @@ impl<'a> Check {
         Ok(())
     }
 
-    /// Checks a member that only the keyword of `role` describes.
+    /// Checks a member that falls under `additionalProperties` or `unevaluatedProperties`, as given by
+    /// `role`.
     fn other_member(&mut self, part: Part<'a>, role: Role, [key, value]: &'a [Item<'a>; 2]) -> Outcome<'a> {
         if part.rules.kinds == Kinds::NONE {
             return Rule::Other(role, key.text()).broken();

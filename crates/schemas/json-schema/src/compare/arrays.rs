@@ -6,7 +6,7 @@ use crate::{
     value::Kinds,
 };
 
-/// Returns the subschemas that an item of the case must fit.
+/// Returns the writer's subschemas that the item at `index` must match.
 fn written_item<'a>(case: &Case<'a>, index: usize) -> Vec<Part<'a>> {
     let unevaluated = |part: &Part<'a>| {
         let is_alone = part.in_place().is_empty() && part.child(Role::Contains).is_none();
@@ -24,7 +24,7 @@ fn matches_wanted(part: Part<'_>) -> (f64, f64) {
 impl<'a> Comparer<'a> {
     pub(super) fn array(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
         let tuples = case.parts.iter().chain([&reader]).map(|part| part.edges(Role::Prefix).len());
-        // The item after the longest tuple stands for all later ones.
+        // The first item after the longest tuple represents all later items.
         let rest = tuples.max().unwrap_or_default();
         let mut longest = case.longest();
         for index in 0..=rest {

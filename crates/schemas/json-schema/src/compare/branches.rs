@@ -66,7 +66,8 @@ impl<'a> Comparer<'a> {
         Ok(false)
     }
 
-    /// Returns the branch whose problems explain a refusal best: it shares the most properties with the case.
+    /// Returns the branch that shares the most properties with the case, because its problems best explain
+    /// the incompatibility.
     fn nearest(&mut self, branches: &[Part<'a>], case: &Case<'a>) -> Outcome<Option<Part<'a>>> {
         let mut nearest = None;
         let mut most = 0;
@@ -88,7 +89,8 @@ impl<'a> Comparer<'a> {
     pub(super) fn negation(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
         let Some(refused) = reader.child(Role::Not) else { return Ok(()) };
         for written in case.children(Role::Not) {
-            // The roles change: the writer must have refused all that the reader refuses.
+            // Reader and writer swap roles here: the writer's `not` must reject everything that the reader's
+            // rejects.
             if self.attempt(Mode::Exact, &|this| this.covers(written, vec![refused], ""))? {
                 return Ok(());
             }
@@ -128,7 +130,7 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
-    /// True if `reader` surely accepts no value of the case.
+    /// True if it is certain that `reader` accepts no value of the case.
     fn excludes(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
         self.nested(|this| {
             if this.excludes_by_rules(reader, case)? || this.excludes_by_properties(reader, case)? {
@@ -161,7 +163,8 @@ impl<'a> Comparer<'a> {
         Ok(!reader.rules.kinds.has(case.kind) || values.values().all(|value| Kind::of(value) != case.kind))
     }
 
-    /// Looks for the properties that tell branches apart: those with constants, and required ones.
+    /// Tries to rule out the case by discriminating properties: those with constant values, and required
+    /// ones.
     fn excludes_by_properties(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
         if case.kind != Kind::Object {
             return Ok(false);

@@ -1,6 +1,8 @@
-//! Splits the writer's data into cases without alternatives.
+//! Splits the data that the writer's schema allows into cases, each with one kind of value and one branch of
+//! every `anyOf` and `oneOf`.
 //!
-//! The cases together have all of that data, and maybe more: `not` and `if` do not narrow them.
+//! Together, the cases cover all of that data and possibly more, because `not` and `if` are not used to
+//! narrow them.
 
 use std::{collections::HashSet, rc::Rc};
 
@@ -12,15 +14,15 @@ use crate::{
     value::{Kind, shown},
 };
 
-/// Number of combinations of branches from which further `anyOf` and `oneOf` of the writer are ignored.
+/// Once there are this many combinations of branches, the writer's remaining `anyOf` and `oneOf` are ignored.
 const MAX_COMBINATIONS: usize = 1_000;
 
-/// The values of one kind that fit all of some subschemas.
+/// The values of one kind that match every subschema in a list.
 pub(super) struct Case<'a> {
     pub(super) kind: Kind,
-    /// With the members of each `allOf`, and one branch of each `anyOf` and `oneOf`.
+    /// The subschemas, including the members of each `allOf` and one branch of each `anyOf` and `oneOf`.
     pub(super) parts: Rc<[Part<'a>]>,
-    /// The only value, if it is known.
+    /// The value, if the case consists of a single known one.
     pub(super) value: Option<Rc<Constant>>,
 }
 
@@ -37,7 +39,7 @@ impl Constant {
 }
 
 impl<'a> Case<'a> {
-    /// Returns the type as the writer's schema has it: there, an integer may be a `number`.
+    /// Returns the type's name as the writer's schema has it, where the integers may be part of `number`.
     pub(super) fn type_name(&self) -> &'static str {
         let has_fractions =
             self.value.is_none() && self.parts.iter().all(|p| p.rules.kinds.has(Kind::Fraction));
@@ -51,14 +53,15 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Returns the subschema that each part has in this role.
+    /// Returns the children with this role of all the case's subschemas.
     pub(super) fn children(&self, role: Role) -> Vec<Part<'a>> {
         self.parts.iter().filter_map(|part| part.child(role)).collect()
     }
 }
 
 impl<'a> Comparer<'a> {
-    /// Returns the cases of the values that fit all of `writer`, and have the kind and value of `within`.
+    /// Returns the cases for the values that match all of `writer`. If `within` is given, they are restricted
+    /// to its kind and value.
     pub(super) fn cases(&mut self, writer: &[Part<'a>], within: Option<&Case<'a>>) -> Outcome<Vec<Case<'a>>> {
         let mut cases = Vec::new();
         for parts in self.combinations(writer)? {
@@ -90,7 +93,7 @@ impl<'a> Comparer<'a> {
         Ok(cases)
     }
 
-    /// Returns the candidates of a kind, if they can be listed.
+    /// Returns the possible values of this kind, if they can be enumerated.
     fn constants(&mut self, parts: &[Part<'a>], kind: Kind) -> Outcome<Option<Vec<Rc<Constant>>>> {
         let mut constants = Vec::new();
         match (kind, parts.iter().find_map(|part| part.rules.values.as_ref())) {
@@ -109,7 +112,7 @@ impl<'a> Comparer<'a> {
         Ok(Some(constants))
     }
 
-    /// Returns one list of parts for each way to choose among the branches.
+    /// Returns one list of subschemas for each combination of branches.
     fn combinations(&mut self, writer: &[Part<'a>]) -> Outcome<Vec<Rc<[Part<'a>]>>> {
         let mut done = Vec::new();
         let mut waiting = vec![self.closure(writer, |role| role == Role::AllOf)?];
@@ -126,7 +129,8 @@ impl<'a> Comparer<'a> {
         Ok(done)
     }
 
-    /// Returns the branches of the first `anyOf` or `oneOf` that has none of them among `parts`.
+    /// Returns the branches of the first `anyOf` or `oneOf` for which `parts` does not contain a chosen
+    /// branch yet.
     fn open_choice(&mut self, parts: &[Part<'a>]) -> Outcome<Vec<Part<'a>>> {
         let chosen: HashSet<_> = parts.iter().map(|part| part.identity()).collect();
         for part in parts {
@@ -140,7 +144,8 @@ impl<'a> Comparer<'a> {
         Ok(Vec::new())
     }
 
-    /// Returns `start`, and the subschemas for the same value that the chosen roles lead to. Each comes once.
+    /// Returns `start` and all in-place subschemas that are reachable from it through roles that `follows`
+    /// accepts, without duplicates.
     pub(super) fn closure(
         &mut self,
         start: &[Part<'a>],

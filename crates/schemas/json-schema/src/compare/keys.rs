@@ -6,7 +6,7 @@ use crate::{
     value::Kinds,
 };
 
-/// One name of a property, or all names of a class.
+/// A single property name, or a class of names that are compared together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key<'a> {
     Name(&'a str),
@@ -16,7 +16,7 @@ pub(super) enum Key<'a> {
     Other,
 }
 
-/// A subschema for a key, with the keyword that has it.
+/// A subschema that applies to a key, and the keyword that it comes from.
 pub(super) struct Applied<'a> {
     pub(super) role: Role,
     /// The property or the pattern, for the roles that have one.
@@ -40,7 +40,8 @@ impl Case<'_> {
 }
 
 impl<'a> Comparer<'a> {
-    /// Returns the subschemas that a property of the case fits. Returns `None` if the case cannot have it.
+    /// Returns the writer's subschemas that a property must match, or `None` if the case cannot have that
+    /// property.
     pub(super) fn written(&mut self, case: &Case<'a>, key: Key<'a>) -> Outcome<Option<Vec<Part<'a>>>> {
         let mut is_described = matches!(key, Key::Name(name) if case.requires(name));
         let mut written = Vec::new();
@@ -71,8 +72,8 @@ impl<'a> Comparer<'a> {
         Ok(found)
     }
 
-    /// Tells whether `owner`, or a subschema along the chosen roles, has a keyword for the key.
-    /// Returns `None` if that is uncertain.
+    /// Returns whether the key is evaluated by `owner` or by a subschema reachable through roles that
+    /// `follows` accepts, or `None` if that is uncertain.
     fn evaluates(
         &mut self,
         owner: Part<'a>,
@@ -128,12 +129,13 @@ impl<'a> Comparer<'a> {
     }
 }
 
-/// True if the patterns begin with different letters, such as `^s_` and `^i_`.
+/// True if the patterns are anchored to conflicting literal prefixes, such as `^s_` and `^i_`, so that no
+/// name matches both.
 fn are_disjoint(a: &str, b: &str) -> bool {
     beginning(a).zip(beginning(b)).any(|(a, b)| a != b)
 }
 
-/// Returns the letters that each match of a pattern begins with, as far as they are plain to see.
+/// Returns the literal prefix of every match of a pattern, as far as a simple inspection can determine it.
 fn beginning(pattern: &str) -> impl Iterator<Item = u8> {
     let is_plain = pattern.len() <= 4 * BYTES_PER_STEP && !pattern.contains('|');
     let rest = if is_plain { pattern.strip_prefix('^').unwrap_or_default() } else { "" };

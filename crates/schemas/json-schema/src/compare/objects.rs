@@ -1,4 +1,4 @@
-//! Compares the keywords of objects: open, closed and partly open ones.
+//! Compares the keywords of objects, for the open, closed and partially open content models.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -46,7 +46,7 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
-    /// Returns keys that stand for all names of properties.
+    /// Returns a set of keys that together cover all possible property names.
     fn keys(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<BTreeSet<Key<'a>>> {
         // `unevaluatedProperties` also sees the names in branches that the case has not chosen.
         let follows: fn(Role) -> bool =
@@ -66,13 +66,14 @@ impl<'a> Comparer<'a> {
         Ok(keys)
     }
 
-    /// Proves that the reader accepts the values of a property, which fit all of `written`.
+    /// Proves that the reader accepts a property's values, given that they match all of `written`.
     fn property(&mut self, reader: Part<'a>, case: &Case<'a>, key: Key<'a>, written: &[Part<'a>]) -> Outcome {
         for Applied { role, name, part, .. } in self.applied(reader, case, key)? {
             let mut written = written.to_vec();
             self.take(written.len() + case.parts.len() * (1 + name.len() / BYTES_PER_STEP))?;
             if role == Role::Pattern {
-                // If the reader's pattern matches, the same pattern of the writer does.
+                // If a name matches the reader's pattern, it also matches the same pattern in the writer's
+                // schema.
                 written.extend(case.parts.iter().filter_map(|own| Some(own.at(own.named(role, name)?))));
             }
             if written.iter().any(|part| part.rules.kinds == Kinds::NONE) {

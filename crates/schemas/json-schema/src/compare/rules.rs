@@ -24,7 +24,8 @@ fn measure(value: &Value) -> f64 {
 }
 
 impl Case<'_> {
-    /// Returns the tightest bound in the direction of `keyword` that all values of the case keep.
+    /// Returns the tightest bound that holds for all values of the case: a lower or an upper one, according
+    /// to `keyword`.
     fn bound(&self, keyword: &str) -> Bound {
         let direction = sign(keyword);
         if let Some(constant) = &self.value {
@@ -71,7 +72,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// Proves the reader's bounds. `least` and `most` follow from other keywords of the writer.
+    /// Proves the reader's bounds. `least` and `most` are bounds implied by other keywords of the writer.
     pub(super) fn bounds(&mut self, reader: Part<'a>, case: &Case<'a>, least: f64, most: f64) -> Outcome {
         for (keyword, number) in bounds(reader, case.kind) {
             let known = Bound::inclusive(if sign(keyword) > 0.0 { least } else { -most });

@@ -1,4 +1,5 @@
-//! Finds subschemas with the same structure. They need no proof, whatever keywords they have.
+//! Detects structurally identical subschemas, which are compatible without a proof, whatever keywords they
+//! use.
 
 use std::collections::HashMap;
 
@@ -20,7 +21,7 @@ impl<'a> Comparer<'a> {
 
     /// True if both have the same rules and edges, at every depth.
     ///
-    /// All pairs below them get their answer, too. So no pair is looked at twice.
+    /// The results for all pairs of their descendants are cached too, so no pair is examined twice.
     pub(super) fn is_same(&mut self, a: Part<'a>, b: Part<'a>) -> Outcome<bool> {
         let mut waiting = vec![(a, b)];
         let mut parents: HashMap<Pair, Vec<Pair>> = HashMap::new();

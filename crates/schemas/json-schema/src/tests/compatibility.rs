@@ -1,4 +1,4 @@
-//! Verdicts on changes of single keywords.
+//! The compatibility results for changes of individual keywords.
 
 use super::*;
 

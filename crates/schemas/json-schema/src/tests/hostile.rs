@@ -78,7 +78,7 @@ fn counts_the_members_when_a_branch_has_another_type() {
     assert_refused(&parsed, &format!("{{{}}}", list(500, |n| format!("'{n}':1"))), "too much work");
 }
 
-/// Runs a test with a quarter of the real stack left for its callers.
+/// Runs a test on three quarters of the real stack size, which leaves one quarter for callers in production.
 fn on_small_stack(test: fn()) {
     std::thread::Builder::new().stack_size(3 << 19).spawn(test).unwrap().join().unwrap();
 }
@@ -134,7 +134,7 @@ fn refuses_payload_when_it_needs_too_much_memory() {
     assert_eq!(size_of::<crate::payload::Item<'_>>(), 24);
 }
 
-/// boon collects each of these failures, with its whole path.
+/// boon would collect every one of these failures, each with its full path.
 #[test]
 fn names_the_first_failure_when_a_payload_has_very_many() {
     let parsed = schema("{'type':'array','items':{'$ref':'#'}}");
@@ -165,7 +165,8 @@ fn refuses_payload_when_a_match_takes_too_long() {
     assert_refused(&enumeration, &format!("[{}]", list(10_000, |_| "9".into())), "too much work");
 }
 
-/// A match keeps two places for each capturing group in each state. A pattern like this one kept 270 MB.
+/// With captures, matching keeps two offsets per group in every state. A pattern like this one once used 270
+/// MB.
 #[test]
 fn captures_nothing_when_a_pattern_has_many_groups() {
     let pattern = format!("^{}(?<name>b)[(]a{{40000}}", "()".repeat(900));

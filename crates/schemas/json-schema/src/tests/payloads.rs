@@ -1,4 +1,4 @@
-//! Checks of payloads, and their way to JSON and back.
+//! Validation of payloads, and their conversion to and from JSON.
 
 use super::*;
 
@@ -38,7 +38,7 @@ fn names_the_place_and_the_rule_when_it_refuses() {
         ("{}", "its top level: missing properties 'id'"),
         ("{'id':'a'}", "/id: want integer, but got string"),
         ("{'id':1,'x':1}", "its top level: additionalProperties 'x' not allowed"),
-        ("{'id':1,'lines':[{},{'price':1.234}]}", "/lines/1/price: 1.234 is no multiple of 0.01"),
+        ("{'id':1,'lines':[{},{'price':1.234}]}", "/lines/1/price: 1.234 is not a multiple of 0.01"),
         ("{'id':1,'lines':[{'x':1}]}", "/lines/0/x: the schema allows no value here"),
     ];
     for (payload, expected) in cases {
@@ -52,7 +52,7 @@ fn names_the_place_and_the_rule_when_it_refuses() {
 #[test]
 fn refuses_payload_when_it_is_not_one_json_value() {
     for payload in [&b""[..], b"{} {}", b"{", b"\"\xff\"", b"\0\0\0\0\x01{}"] {
-        assert!(schema("true").check(&[], payload).unwrap_err().0.contains("no valid JSON"));
+        assert!(schema("true").check(&[], payload).unwrap_err().0.contains("not valid JSON"));
     }
 }
 
@@ -75,7 +75,7 @@ fn accepts_prices_that_boon_alone_refuses() {
     ]);
 }
 
-/// Generators describe `int64` and `uint64` with such bounds.
+/// Schema generators describe `int64` and `uint64` with such bounds.
 #[test]
 fn accepts_an_integer_when_it_rounds_to_its_exclusive_bound() {
     separates(&[

@@ -7,10 +7,11 @@ use super::{random::Random, size::sized, *};
 
 /// Numbers that a double holds exactly enough to print them again.
 const NUMBER: &str = r"-?(0|[1-9][0-9]{0,3})(\.[0-9]{1,9})?([eE]-?[0-9])?";
-/// The characters that mean something in patterns and addresses.
+/// Strings of characters that are special in patterns and URIs.
 const ODD: &str = r"[a1ö^$.*+?|(){}\[\]\\dbcpuQ<:,/#%-]{0,12}";
 
-/// Returns the next random document that is a valid schema. Some have a cycle without an inner value.
+/// Returns the next random document that is a valid schema, skipping those with a cycle of in-place
+/// references.
 fn next_schema(random: &mut Random) -> (Value, JsonSchema) {
     loop {
         let document = random.document();
@@ -39,11 +40,12 @@ fn remove_beside_references(schema: &mut Value) {
     }
 }
 
-/// Tries a few changes of a schema, in both directions. Returns the number of accepted changes that let the
-/// reader accept a value more than the writer.
+/// Applies a few random changes to a schema, and asserts in both directions that a reader which is reported
+/// as compatible accepts every sample value that the writer accepts. Returns the number of compatible changes
+/// after which the reader accepts more sample values than the writer.
 ///
-/// The only exceptions are the two changes with a warning: a required property with a default, and branches
-/// of `oneOf` that may overlap.
+/// The only changes that are exempt are the two that pass with a warning: a required property with a default,
+/// and branches of `oneOf` that may overlap.
 fn judge_changes(seed: u64) -> usize {
     let mut random = Random::new(seed);
     let (mut document, mut parsed) = next_schema(&mut random);
@@ -100,7 +102,7 @@ fn damaged(text: &str, random: &mut Random) -> String {
     pieces.concat()
 }
 
-/// A smaller seed makes no smaller schema, so nothing is shrunk.
+/// Shrinking is disabled, because a smaller seed does not produce a smaller schema.
 fn config() -> ProptestConfig {
     let default = ProptestConfig::default();
     ProptestConfig { cases: sized(default.cases / 4, default.cases * 8), max_shrink_iters: 0, ..default }

@@ -1,4 +1,5 @@
-//! Random schemas, changes and values. They draw on few names and numbers, so that they often meet.
+//! Generates random schemas, changes and values. They use only a few names and numbers, so that the values
+//! often match the schemas' keywords.
 
 use serde_json::{Map, Value, json};
 

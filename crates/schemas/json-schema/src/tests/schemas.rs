@@ -34,7 +34,7 @@ fn takes_the_title_as_the_name_of_the_record() {
 #[test]
 fn names_the_place_when_a_keyword_has_a_wrong_shape() {
     let cases = [
-        ("{", "no valid JSON"),
+        ("{", "not valid JSON"),
         ("'string'", "The schema at # must be an object or a boolean"),
         ("{'properties':{'a':{'type':'text'}}}", "At #/properties/a, 'type' must be null, boolean"),
         ("{'properties':{'a':5}}", "The schema at #/properties/a must be"),

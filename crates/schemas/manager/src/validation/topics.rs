@@ -17,7 +17,8 @@ use tokio::sync::Notify;
 
 use super::Validator;
 
-/// Milliseconds after a wait in which a topic that only counts does not wait again. It trusts the copy.
+/// After a batch has waited for the copy, a topic in `count` mode trusts the copy for this many milliseconds
+/// instead of waiting again.
 const WAIT_PAUSE_MS: i64 = 5000;
 
 /// The checked topics. Each has a replica on this broker, or had one a moment ago.
@@ -33,7 +34,7 @@ pub(super) struct Topic {
     checked: Counter,
     unchecked: Counter,
     invalid: [Counter; Reason::NAMES.len()],
-    /// Monotonic milliseconds from which the topic may wait again.
+    /// The monotonic time in milliseconds from which a batch of this topic may wait again.
     next_wait: AtomicI64,
     pub(super) warning: WarnEachMinute,
 }
@@ -58,7 +59,8 @@ impl Topics {
         self.added.notified().await;
     }
 
-    /// Removes the topics that have no checks or no replica here. True if others are left.
+    /// Removes the topics that are no longer validated or have no replica on this broker. Returns true if any
+    /// topic remains.
     pub(super) fn retain_checked(&self, replicas: &ReplicaManager) -> bool {
         let is_checked = |id: TopicId, topic: &Topic| {
             let hosted = replicas.topic(&topic.name).filter(|hosted| hosted.id == id);
@@ -77,12 +79,12 @@ impl Topics {
 }
 
 impl Topic {
-    /// True if a batch may wait for the copy, although the topic only counts.
+    /// True if a batch of a topic in `count` mode may wait for the copy now.
     pub(super) fn may_wait(&self, now: Millis) -> bool {
         now.0 >= self.next_wait.load(Ordering::Relaxed)
     }
 
-    /// Notes that a batch waits for the copy.
+    /// Records that a batch is waiting for the copy.
     pub(super) fn waits(&self, now: Millis) {
         self.next_wait.store(now.plus(WAIT_PAUSE_MS).0, Ordering::Relaxed);
     }
@@ -103,14 +105,14 @@ impl Source for Validator {
         let checks = &self.0.checks;
         text.counter("ottla_schema_validation_failed_waits_total", "Requests that could not get new schemas")
             .value(checks.failed_waits.get());
-        // A topic that was created anew has two entries for a moment.
+        // Deduplicate by name, because a recreated topic briefly has two entries.
         let topics: BTreeMap<_, _> =
             checks.topics.all.read().values().map(|topic| (topic.name.clone(), topic.clone())).collect();
         let label = |topic: &Topic| Labels::new(&[("topic", &topic.name)]);
         let mut checked = text.counter("ottla_schema_validation_checked_records_total", "Checked records");
         topics.values().for_each(|topic| checked.sample(&label(topic), topic.checked.get()));
         let mut unchecked =
-            text.counter("ottla_schema_validation_unchecked_records_total", "Records without a verdict");
+            text.counter("ottla_schema_validation_unchecked_records_total", "Records accepted unchecked");
         topics.values().for_each(|topic| unchecked.sample(&label(topic), topic.unchecked.get()));
         let mut invalid = text.counter("ottla_schema_validation_invalid_records_total", "Invalid records");
         for topic in topics.values() {

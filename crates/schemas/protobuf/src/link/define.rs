@@ -1,4 +1,5 @@
-//! Turns the declarations of one file into types. It refuses only what leaves the meaning of payloads open.
+//! Turns the declarations of one file into types. It only rejects declarations that would make the meaning of
+//! payloads ambiguous.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -17,7 +18,8 @@ use crate::{
     wire::MAX_NUMBER,
 };
 
-/// Adds a file's types. Its imports are linked, and `names` looks from this file.
+/// Adds a file's types. Its imports must already be linked, and `names` must resolve names from this file's
+/// point of view.
 pub(super) fn file(
     types: &mut Types,
     names: &mut Names,
@@ -46,7 +48,7 @@ pub(super) fn file(
         names::check(&file.package, &service.name)?;
         service.methods.iter().try_for_each(|method| names::check(&file.package, &method.name))?;
     }
-    // The schema's own file is the last one.
+    // The schema's own file is linked last, so its values are the ones that remain.
     types.package.clone_from(&file.package);
     types.own = first..types.messages.len();
     types.outermost = outermost;
@@ -63,7 +65,8 @@ struct Definer<'a> {
 }
 
 impl<'a> Definer<'a> {
-    /// Gives the types of a scope their names, so that fields can use them. Returns the messages.
+    /// Registers the names of a scope's types, so that fields can refer to them. Returns the scope's
+    /// messages.
     fn declare(&mut self, scope: &str, messages: &'a [Message], enums: &[Enum]) -> Result<Nested, Invalid> {
         let mut indexes = Nested::default();
         for message in messages {
@@ -125,10 +128,11 @@ impl<'a> Definer<'a> {
             }
             fields.push(field);
         }
-        // A number that is used twice belongs to the same field in each printed form.
+        // Sort by name as well, so that a number that is used twice resolves to the same field in every
+        // printed form.
         fields.sort_by(|left, right| (left.number, &left.name).cmp(&(right.number, &right.name)));
         if is_map_entry && !is_key_and_value(message, &fields) {
-            refuse!("The message {scope} has the option map_entry, but more or less than a key and a value.");
+            refuse!("The message {scope} has the option map_entry, but not exactly a key and a value.");
         }
         Arc::make_mut(&mut self.types.messages[index]).fields = fields;
         Ok(())
@@ -141,7 +145,8 @@ impl<'a> Definer<'a> {
             refuse!("The field {} needs a number from 1 to {MAX_NUMBER}, outside 19000 to 19999.", name());
         }
         let kind = self.names.field_kind(scope, field)?;
-        // prost-reflect would read its bytes as a map's, and so build values that `json` has not counted.
+        // prost-reflect would decode the group's bytes as a map, and so allocate values that `json` has not
+        // counted.
         if matches!(kind, Kind::Group(group) if self.types.messages[group].is_map_entry) {
             refuse!("The group {} has the option map_entry. Remove the option, or use a map.", name());
         }
@@ -163,7 +168,7 @@ impl<'a> Definer<'a> {
         })
     }
 
-    /// Adds extensions to their messages, and these messages to `changed`.
+    /// Adds extensions to the messages that they extend, and adds those messages to `changed`.
     fn extend(
         &mut self,
         scope: &str,
@@ -178,7 +183,7 @@ impl<'a> Definer<'a> {
             let target = &self.types.messages[extendee];
             self.names.spend(target.extension_ranges.len() / 16)?;
             if !target.extension_ranges.iter().any(|range| range.contains(&extension.number)) {
-                refuse!("The number of {name} is in no range of extensions of {}.", target.name);
+                refuse!("The number of {name} is not in any extension range of {}.", target.name);
             }
             self.names.declare(&name, Meaning::Extension { extendee, number: field.number })?;
             let label = if field.label == Label::Repeated { Label::Repeated } else { Label::Optional };
@@ -190,7 +195,8 @@ impl<'a> Definer<'a> {
         Ok(())
     }
 
-    /// Sorts a message's fields, and makes their rules. Of two fields with one number, the earlier stays.
+    /// Sorts a message's fields and builds their validation rules. If two fields have the same number, the
+    /// earlier one is kept.
     fn finish(&mut self, index: usize) -> Result<(), Invalid> {
         let message = Arc::make_mut(&mut self.types.messages[index]);
         self.names.spend(message.fields.len())?;
@@ -212,7 +218,8 @@ fn check_members(scope: &str, members: Vec<&String>) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// True if a message is what the compiler makes for a map. prost-reflect panics on other entries.
+/// True if a message has the shape that protoc generates for a map entry. prost-reflect panics on map entries
+/// of any other shape.
 fn is_key_and_value(message: &Message, fields: &[FieldType]) -> bool {
     let is =
         |field: &FieldType, name, number| field.name == name && field.number == number && field.omits_zero();

@@ -1,7 +1,8 @@
-//! Loads the imports of a file, and fills the tables of types.
+//! Loads the imports of a file and builds the type tables.
 //!
-//! prost-reflect's linker does not do here. It misses public imports of public imports, and refuses schemas
-//! that other registries have stored. Its time and its list of errors grow with the square of the input.
+//! prost-reflect's linker is not suitable here: it misses public imports of public imports, it rejects
+//! schemas that other registries have stored, and both its running time and its list of errors grow
+//! quadratically with the input.
 
 mod define;
 
@@ -35,12 +36,13 @@ static BASE: LazyLock<(Types, Symbols)> = LazyLock::new(|| {
     (linker.types, linker.names.symbols)
 });
 
-/// Links one schema. Afterwards, `names` looks from the schema's own file.
+/// Links one schema. Afterwards, `names` resolves names from the point of view of the schema's own file.
 pub(crate) struct Linker<'a> {
     pub(crate) types: Types,
     pub(crate) names: Names,
     references: HashMap<&'a str, &'a str>,
-    /// The index of each imported file. It is `None` while the file's own imports are loaded.
+    /// The index of each imported file. It is `None` while the file's own imports are being loaded, which
+    /// detects cycles.
     loaded: HashMap<String, Option<usize>>,
     /// For each file, the files that its importers see: itself and its public imports.
     exports: Vec<HashSet<usize>>,
@@ -69,7 +71,7 @@ impl<'a> Linker<'a> {
         Ok(file)
     }
 
-    /// Returns the type of a kind of options, such as `FieldOptions`.
+    /// Returns the type index of an options message, such as `FieldOptions`.
     pub(crate) fn options_type(&self, name: &str) -> usize {
         let is_it = |message: &Arc<MessageType>| message.name.strip_prefix("google.protobuf.") == Some(name);
         BASE.0.messages.iter().position(is_it).unwrap_or(0)
@@ -103,7 +105,7 @@ impl<'a> Linker<'a> {
         Ok(index)
     }
 
-    /// Returns a file, and the files that these imports show to it.
+    /// Returns `file` together with all files that `imports` make visible to it.
     fn seen_through(&self, file: usize, imports: Vec<usize>) -> Result<HashSet<usize>, Invalid> {
         let mut seen = HashSet::from([file]);
         for import in imports {
@@ -121,7 +123,8 @@ impl<'a> Linker<'a> {
             None if depth_left == 0 => refuse!("The imports are nested deeper than {MAX_DEPTH} files."),
             None => {}
         }
-        // The JSON of well-known types depends on their fields, so a reference cannot replace them.
+        // The JSON mapping of well-known types depends on their fields, so a reference must not override
+        // them.
         let well_known = built_in::descriptor(name);
         let file = match (&well_known, self.references.get(name).copied(), built_in::text(name)) {
             (Some(bytes), ..) => File::from_bytes(bytes),
@@ -152,7 +155,8 @@ enum LinkError {
 }
 
 impl LinkError {
-    /// Returns the error as the importer of the file `name` sees it. It names only the innermost import.
+    /// Converts the error into the one that the importer of the file `name` reports. Only the innermost
+    /// import is named.
     fn within(self, name: &str) -> Self {
         match self {
             Self::Own(error) => Self::Import { name: name.to_owned(), error },

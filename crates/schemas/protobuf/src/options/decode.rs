@@ -57,20 +57,20 @@ impl Options<'_> {
         Ok(entries)
     }
 
-    /// Returns the raw values of each known field, with packed ones taken apart.
+    /// Returns the raw values of each known field, with packed values split into their elements.
     fn occurrences<'b>(
         &self,
         message: usize,
         mut rest: &'b [u8],
     ) -> Result<BTreeMap<u32, (&FieldType, Vec<Raw<'b>>)>, Invalid> {
         let message = &self.linker.types.messages[message];
-        let broken = || Invalid(format!("The descriptor has broken bytes in an option of {}.", message.name));
+        let broken = || Invalid(format!("The descriptor has a malformed option of {}.", message.name));
         self.linker.names.spend(1 + rest.len() / 8)?;
         let mut found = BTreeMap::new();
         while !rest.is_empty() {
             let (number, wire_type, raw) = wire::field(&mut rest).ok_or_else(broken)?;
             let Some(field) = message.field(number) else {
-                // Text has no way to write an option without its name.
+                // Schema text cannot express an option whose name is unknown.
                 let Some(import) = self.linker.names.missing.first() else { continue };
                 refuse!("The option {number} is unknown. Add a reference for the import '{import:.200}'.");
             };
@@ -89,7 +89,7 @@ impl Options<'_> {
         Ok(found)
     }
 
-    /// Returns the values of a field. Of a single one, the last value counts, and messages are merged.
+    /// Returns the values of a field. For a non-repeated field, the last scalar wins and messages are merged.
     fn values(
         &self,
         field: &FieldType,

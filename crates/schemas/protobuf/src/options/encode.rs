@@ -1,4 +1,5 @@
-//! Turns an option as written into a field of its options message. `None` means that it fits no declaration.
+//! Encodes an option, as written in the schema, as a field of its options message. The functions here return
+//! `None` if the option matches no declaration.
 
 use super::{
     Options, UNINTERPRETED,
@@ -20,7 +21,7 @@ impl Options<'_> {
             fields.push(field);
         }
         let (last, outer) = fields.split_last()?;
-        // Only within braces may a bool be `t` or `1`.
+        // A bool may be written as `t` or `1` only within braces.
         let is_bool = matches!(&setting.value, Value::Word(word) if word == "true" || word == "false");
         if fields[0].number == UNINTERPRETED || (last.kind == Kind::Scalar(Scalar::Bool) && !is_bool) {
             return None;
@@ -82,7 +83,7 @@ impl Options<'_> {
     }
 }
 
-/// Returns a number or a bool as the wire has it.
+/// Returns the wire representation of a number or a bool.
 fn bits(scalar: Scalar, value: &Value) -> Option<u64> {
     let zigzag = |value: i64| ((value << 1) ^ (value >> 63)) as u64;
     let float = || match value {

@@ -1,7 +1,9 @@
-//! Options, in their two forms within a descriptor.
+//! Options, which a descriptor can store in two forms.
 //!
-//! The parser of text leaves each option *uninterpreted*: a name and a value, as written. A compiler makes
-//! each a field of an options message. We do that for declared options only, so undeclared ones survive.
+//! The text parser leaves each option *uninterpreted*, which means a name and a value as they were written. A
+//! compiler then *interprets* each option by encoding it as a field of an options message. This module
+//! interprets only the options that have a declaration, so that undeclared ones are preserved instead of
+//! rejected.
 
 mod decode;
 mod encode;
@@ -59,7 +61,7 @@ pub(crate) struct Options<'a> {
 }
 
 impl Options<'_> {
-    /// Returns the options as they were written. Those that are fields come first, sorted by name.
+    /// Returns the options as they were written. Interpreted options come first, sorted by name.
     pub(crate) fn written(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
         if bytes.is_empty() {
             return Ok(Vec::new());
@@ -80,7 +82,8 @@ impl Options<'_> {
         Ok(settings)
     }
 
-    /// Returns the options as a compiler writes them. An option that fits no declaration stays uninterpreted.
+    /// Returns the options as a compiler encodes them. An option that matches no declaration stays
+    /// uninterpreted.
     pub(crate) fn interpreted(&self, bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
         let (mut out, uninterpreted) = split(bytes)?;
         for option in uninterpreted {
@@ -89,7 +92,7 @@ impl Options<'_> {
                 None => wire::put(&mut out, UNINTERPRETED, wire::LENGTH, Raw::Bytes(option)),
             }
         }
-        // A lookup also fails when no steps are left.
+        // `encode` also returns `None` when the step budget is exhausted, which must be reported as an error.
         self.linker.names.spend(0)?;
         Ok(out)
     }
@@ -103,7 +106,7 @@ fn split(mut rest: &[u8]) -> Result<(Vec<u8>, Vec<&[u8]>), Invalid> {
         match wire::field(&mut rest) {
             Some((UNINTERPRETED, wire::LENGTH, Raw::Bytes(option))) => uninterpreted.push(option),
             Some((number, wire_type, value)) => wire::put(&mut fields, number, wire_type, value),
-            None => refuse!("The descriptor has options with broken bytes."),
+            None => refuse!("The descriptor has options with malformed bytes."),
         }
     }
     Ok((fields, uninterpreted))

@@ -1,4 +1,4 @@
-//! An option's name and value, from text and to text. Neither direction needs the option's declaration.
+//! Parses and prints the name and value of an option. Neither direction needs the option's declaration.
 
 use std::fmt;
 
@@ -11,13 +11,13 @@ use crate::{
     refuse,
 };
 
-/// Maximum levels of an option, in its name and its value together. A deeper one is refused.
+/// Maximum nesting depth of an option, counting its name and its value together. A deeper one is rejected.
 pub(super) const MAX_LEVELS: usize = 32;
 
 /// One option. `Display` prints `name = value`.
 #[derive(Debug)]
 pub(crate) struct Setting {
-    /// The parts of the name. An extension has its parentheses.
+    /// The components of the name. The name of an extension includes its parentheses.
     pub(crate) path: Vec<String>,
     pub(super) value: Value,
 }
@@ -28,7 +28,7 @@ pub(super) enum Value {
     Integer(i128),
     Float(f64),
     Text(Vec<u8>),
-    /// The key of an extension has its brackets. Each item of a list is an entry of its own.
+    /// The key of an extension includes its brackets. Each item of a list is a separate entry.
     Message(Vec<(String, Self)>),
 }
 
@@ -82,7 +82,8 @@ pub(super) fn sort_by_key(entries: &mut [(String, Value)]) {
     entries.sort_by(|left, right| left.0.cmp(&right.0));
 }
 
-/// The rest of a value in Protobuf's text format. protox-parse has made its numbers decimal.
+/// The unparsed remainder of a value in Protobuf's text format. protox-parse has already converted its
+/// numbers to decimal.
 struct Tokens<'a>(&'a str);
 
 impl<'a> Tokens<'a> {
@@ -155,7 +156,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Reads strings that follow each other, which form one.
+    /// Reads adjacent string literals and concatenates them.
     fn strings(&mut self) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         while self.skip('"') {

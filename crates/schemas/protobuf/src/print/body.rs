@@ -1,6 +1,8 @@
-//! Prints the content of a file or a message, so that its messages keep their indexes.
+//! Prints the body of a file or a message in an order that preserves the indexes of its messages.
 //!
-//! A map or a group declares a message where its field stands. So the other messages go between such fields.
+//! Records refer to a message by its index, and a map or group field implicitly declares a message at the
+//! position of the field. To keep the order of all messages, the explicitly declared ones are therefore
+//! printed between such fields.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -15,7 +17,7 @@ use crate::{
     wire::MAX_NUMBER,
 };
 
-/// Maximum nesting of messages, as in protoc. A deeper descriptor is refused, as a deeper text is.
+/// Maximum nesting depth of messages, as in protoc. The limit applies to descriptors as well as to text.
 const MAX_NESTING: usize = 31;
 
 /// The parts that a file and a message have in common.
@@ -36,7 +38,7 @@ pub(super) struct Member<'a> {
     pub(super) declares: Option<&'a Message>,
 }
 
-/// The messages that are not yet printed. `None` is the place of one that a field declares.
+/// The messages that are not printed yet. `None` is a placeholder for a message that a field declares.
 type Queue<'a> = VecDeque<Option<&'a Message>>;
 
 impl<'a> Body<'a> {
@@ -47,7 +49,7 @@ impl<'a> Body<'a> {
 }
 
 impl Printer<'_> {
-    /// Prints a message after its head, which is that of a group or `message Name`.
+    /// Prints a message. `head` is the text before its opening brace: a group declaration or `message Name`.
     pub(super) fn message(&mut self, outer: &str, head: &str, message: &Message) -> Result<(), Invalid> {
         let scope = &join(outer, &message.name);
         if scope.matches('.').count() >= MAX_NESTING + self.linker.types.package.split_terminator('.').count()
@@ -128,15 +130,15 @@ impl Printer<'_> {
         Ok(members)
     }
 
-    /// True if the field's message keeps its place among the others.
+    /// True if the message that the field declares must keep its position among the other messages.
     ///
-    /// In the normalized form, that of a map does not. Other registries print all fields first, and a
-    /// client's descriptor must find their text.
+    /// In the normalized form, the entry message of a map does not keep it, because other registries print
+    /// all fields first, and a lookup by a client's descriptor must match the text that they have stored.
     fn has_place(&self, member: &Member<'_>) -> bool {
         member.declares.is_some() && (!self.normalize || matches!(member.kind, Kind::Group(_)))
     }
 
-    /// Prints the messages that come before those which these fields declare.
+    /// Prints the messages that precede the ones that these fields declare.
     fn make_place(
         &mut self,
         scope: &str,
@@ -156,7 +158,7 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Prints fields. A oneof stands where its first field does.
+    /// Prints fields. A oneof is printed at the position of its first field.
     fn fields(
         &mut self,
         body: &Body<'_>,
@@ -185,7 +187,7 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// Prints one block for each run of extensions of one message. A group begins a new block.
+    /// Prints one `extend` block for each run of extensions of the same message. A group starts a new block.
     fn extensions(
         &mut self,
         scope: &str,

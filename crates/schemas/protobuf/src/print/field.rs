@@ -15,7 +15,7 @@ impl Printer<'_> {
     pub(super) fn field(&mut self, scope: &str, member: &Member<'_>) -> Result<(), Invalid> {
         let &Member { field, kind, label, declares } = member;
         let label = match label {
-            // An extension has presence in any case, and protoc takes it with and without the label.
+            // An extension always has field presence, and protoc accepts it with or without the label.
             Label::Optional if self.normalize && self.is_proto3 && !field.extendee.is_empty() => "",
             Label::None => "",
             Label::Optional => "optional ",
@@ -56,7 +56,8 @@ impl Printer<'_> {
                 _ => format!("default = {value}"),
             });
         }
-        // Some compilers write the JSON name of each field into a descriptor, and others only a chosen one.
+        // Some compilers write the JSON name of every field into a descriptor and others only explicit ones,
+        // so a name that equals the default is not printed.
         if let Some(name) = field.json_name.as_ref().filter(|&name| *name != names::json_name(&field.name)) {
             items.push(format!("json_name = {}", quote(name.as_bytes())));
         }

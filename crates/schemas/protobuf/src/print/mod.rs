@@ -20,7 +20,7 @@ use crate::{
 /// Returns the text of the file that was linked last.
 ///
 /// # Errors
-/// An option, a default or a method is not valid, or a descriptor has something that text cannot say.
+/// An option, a default or a method is invalid, or a descriptor contains something that text cannot express.
 pub(crate) fn text(linker: &Linker<'_>, file: &File, form: Form) -> Result<String, Invalid> {
     let normalize = form == Form::Normalized;
     let mut printer = Printer {
@@ -95,7 +95,8 @@ impl Printer<'_> {
         self.close()
     }
 
-    /// Prints reserved numbers and names. `excess` is 1 if the end of a range is not part of it.
+    /// Prints reserved numbers and names. `excess` is 1 if the ends of the ranges are exclusive, and 0
+    /// otherwise.
     fn reserved(&mut self, ranges: &[Range], excess: i64, max: i32, names: &[String]) -> Result<(), Invalid> {
         let ranges = self.ordered(ranges, |range| (range.start.into(), ""));
         let ranges = ranges.iter().map(|range| span(range, excess, max)).collect();
@@ -155,7 +156,7 @@ impl Printer<'_> {
             .try_for_each(|setting| self.line(&format!("option {setting};")))
     }
 
-    /// Returns the items in their order, or sorted by a key for the normalized form.
+    /// Returns the items in their original order, or sorted by `key` for the normalized form.
     fn ordered<'b, T>(&self, items: &'b [T], key: impl Fn(&'b T) -> (i64, &'b str)) -> Vec<&'b T> {
         let mut keys: Vec<_> = items.iter().map(key).zip(0..).collect();
         if self.normalize {

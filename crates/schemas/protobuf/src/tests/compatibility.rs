@@ -1,4 +1,4 @@
-//! The verdicts on changes. Each case has the writer's schema first.
+//! Compatibility checks of schema changes. Each case lists the writer's schema first.
 
 use ottla_schema_format::{Comparison, Policy, Schema, limits::MAX_FINDINGS};
 

@@ -25,7 +25,7 @@ fn nested_descriptor(depth: usize) -> String {
 fn refuses_schema_when_it_is_nested_too_deeply() {
     let option = |depth| format!("option (a) = {}1{};", "{b:".repeat(depth), "}".repeat(depth));
     assert_stable(&parse(&nested_messages(31, &option(31))), &[]);
-    assert_refused(&nested_messages(32, ""), "is no valid Protobuf");
+    assert_refused(&nested_messages(32, ""), "is not valid Protobuf");
     assert_refused(&nested_messages(50_000, ""), "too much work");
     assert_refused(&option(32), "more than 32 levels");
     assert_refused(&format!("option (a) = {{{}}};", "b<".repeat(5000)), "more than 32 levels");
@@ -105,7 +105,7 @@ fn refuses_descriptor_when_its_parts_do_not_fit_together() {
         (b"\x58\xFF\xFF\xFF\xFF\x0F".to_vec(), "has no such import"),
         (b"\x62\x01x".to_vec(), "The syntax 'x' is unknown"),
         (delimited(4, &delimited(1, b"A {} message B")), "is not allowed"),
-        (delimited(8, b"\x0A\x05"), "options with broken bytes"),
+        (delimited(8, b"\x0A\x05"), "options with malformed bytes"),
         (field(b""), "has no type"),
         (field(b"\x28\x0B"), "has no type"),
         (field(b"\x28\x08\x48\x00"), "in a oneof that does not exist"),

@@ -5,7 +5,7 @@ use ottla_schema_format::{Schema, limits::MAX_DEPTH};
 use super::{parse, proto3};
 use crate::Protobuf;
 
-/// Returns a field with a length. Its number is below 16.
+/// Encodes a length-delimited field. `number` must be below 16.
 pub(super) fn delimited(number: u8, content: &[u8]) -> Vec<u8> {
     let mut bytes = vec![number << 3 | 2];
     prost_reflect::prost::encode_length_delimiter(content.len(), &mut bytes).unwrap();
@@ -48,13 +48,13 @@ fn names_the_field_when_a_payload_does_not_fit() {
         assert_eq!(schema.check(&[0], payload), Ok(()));
     }
     let invalid: [(&[u8], &str); 12] = [
-        (b"\x0A\x01\xFF", "The field M.s (string) is no valid UTF-8."),
-        (b"\xA2\x1F\x01\xFF", "M.far (string) is no valid UTF-8"),
+        (b"\x0A\x01\xFF", "The field M.s (string) is not valid UTF-8."),
+        (b"\xA2\x1F\x01\xFF", "M.far (string) is not valid UTF-8"),
         (b"\x08\x01", "M.s (string) has the wrong wire type"),
-        (b"\x0A\x05ab", "M.s (string) is cut off"),
-        (b"\x12\x03abc", "M.f (fixed32) is cut off"),
-        (b"\x22\x01\x80", "M.v (int32) is cut off"),
-        (b"\x20\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x02", "has a broken number"),
+        (b"\x0A\x05ab", "M.s (string) is truncated"),
+        (b"\x12\x03abc", "M.f (fixed32) is truncated"),
+        (b"\x22\x01\x80", "M.v (int32) is truncated"),
+        (b"\x20\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\x02", "has a malformed number"),
         (b"\x1B\x1C", "M.G.b (bool) is required"),
         (b"\x1B\x18\x01", "no valid field number"),
         (b"\x43\x4C", "has the wrong wire type"),
@@ -111,7 +111,7 @@ fn converts_both_ways_when_json_is_in_protobufs_form() {
 fn refuses_json_when_it_does_not_fit() {
     let schema = with_well_known_types();
     for (json, expected) in [
-        ("{} x", "no valid JSON"),
+        ("{} x", "not valid JSON"),
         (r#"{"other":1}"#, "unrecognized field name 'other'"),
         (r#"{"zero":"x"}"#, "does not fit the message M at the field `zero`"),
         (r#"{"zero":{"a":1}}"#, "at the field `zero`:"),

@@ -81,7 +81,7 @@ proptest! {
     fn agrees_with_the_decoder_when_payloads_are_mutated(mut dice in dice()) {
         let text = Model::new(&mut dice).text();
         let schema = parse(&text);
-        // The library only obeys the option `packed` of a descriptor.
+        // The library honors the option `packed` only if it loads the file from a descriptor.
         let file = loaded(&compiled(&text).encode_to_vec());
         for (index, descriptor) in file.messages().take(2).enumerate() {
             let message = random::message(&mut dice, &descriptor, 3);

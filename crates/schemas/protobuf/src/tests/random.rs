@@ -3,7 +3,7 @@
 use proptest::{prelude::*, test_runner::TestRng};
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 
-/// The source of all choices.
+/// The source of all random choices.
 #[derive(Clone, Debug)]
 pub(super) struct Dice(TestRng);
 

@@ -2,7 +2,7 @@
 //!
 //! - Super users may do everything.
 //! - If any ACL denies the operation, it is denied. Otherwise one ACL must allow it.
-//! - If no ACL names the resource, `allow.everyone.if.no.acl.found` decides.
+//! - If no ACL matches the resource, `allow.everyone.if.no.acl.found` decides.
 
 use core::net::IpAddr;
 use std::fmt;
@@ -25,23 +25,23 @@ pub struct AuthorizerOptions {
     pub allows_without_acls: bool,
 }
 
-/// All ACLs of the cluster, prepared for fast checks. A check allocates nothing.
+/// All ACLs of the cluster, indexed for fast authorization. A check does not allocate.
 #[derive(Debug)]
 pub struct Authorizer {
     options: AuthorizerOptions,
     acls: Vec<AccessControlEntryRecord>,
-    /// The ACLs by resource type. The position is the type's code.
+    /// One index per resource type, at the position of the type's wire code.
     by_kind: [Index; KINDS],
     is_ready: bool,
 }
 
-/// Number of the codes of resource types.
+/// One more than the highest resource type code.
 const KINDS: usize = 8;
 
-/// An answer of the authorizer.
+/// The result of an authorization check.
 #[derive(Clone, Copy, Debug)]
 pub struct Verdict<'a> {
-    /// True if the client may do the operation.
+    /// True if the client may perform the operation.
     pub allowed: bool,
     /// The reason.
     pub rule: Rule<'a>,
@@ -50,9 +50,9 @@ pub struct Verdict<'a> {
 /// The reason for a [`Verdict`].
 #[derive(Clone, Copy, Debug)]
 pub enum Rule<'a> {
-    /// `super.users` names the principal.
+    /// The principal is listed in `super.users`.
     SuperUser,
-    /// The node does not know all ACLs yet.
+    /// The node has not loaded all ACLs yet.
     NotReady,
     /// No ACL matches.
     Default,
@@ -61,8 +61,8 @@ pub enum Rule<'a> {
 }
 
 impl Verdict<'_> {
-    /// True if a super user or an ACL allows the operation, and not only the default for resources without
-    /// ACLs.
+    /// True if the operation is allowed explicitly, by `super.users` or an ACL, rather than by the default
+    /// for resources without ACLs.
     #[must_use]
     pub fn is_granted(&self) -> bool {
         self.allowed && !matches!(self.rule, Rule::Default)
@@ -83,7 +83,7 @@ impl fmt::Display for Verdict<'_> {
 }
 
 impl Authorizer {
-    /// Creates an authorizer that does not know the ACLs yet. Until then, only super users may do anything.
+    /// Creates an authorizer for the time until the ACLs are loaded. It allows only super users.
     pub fn not_ready(options: AuthorizerOptions) -> Self {
         Self { options, acls: Vec::new(), by_kind: Default::default(), is_ready: false }
     }
@@ -103,7 +103,7 @@ impl Authorizer {
         &self.options
     }
 
-    /// Decides whether a principal may do an operation from a host.
+    /// Decides whether a principal connecting from `host` may perform an operation on a resource.
     pub fn decide(
         &self,
         principal: &Principal,
@@ -139,9 +139,10 @@ impl Authorizer {
         Rule::Acl(&self.acls[entry.acl as usize])
     }
 
-    /// True if a principal may do the operation on at least one resource of a type, which need not exist.
+    /// True if a principal may perform the operation on at least one resource of this type, whether or not
+    /// that resource exists.
     ///
-    /// Looks only at the ACLs that allow something to this principal.
+    /// Instead of scanning all ACLs, this starts from the ALLOW ACLs of the principal.
     pub fn allows_any(
         &self,
         principal: &Principal,
@@ -149,7 +150,7 @@ impl Authorizer {
         operation: Operation,
         kind: ResourceKind,
     ) -> bool {
-        // Kafka tests a name of its own, which the default permission and super users pass.
+        // Like Kafka, first try a hard-coded name, which covers super users and the allow-by-default case.
         if self.decide(principal, host, operation, Resource { kind, name: "hardcode" }).allowed {
             return true;
         }

@@ -1,15 +1,15 @@
 //! Decides when the ACLs of a metadata image are complete, so that the authorizer may use them.
 //!
-//! A restarted controller uses the ACLs in its own log, so that a quorum can restart without super users.
-//! A new controller must catch up first. Otherwise it would take the start of the log for a cluster without
-//! ACLs.
+//! A new controller must catch up with the metadata log first, because it would otherwise mistake the
+//! beginning of the log for a cluster without ACLs. A restarted controller, however, immediately uses the
+//! ACLs in its own log, so that a quorum can restart even if its nodes are not super users.
 
 use ottla_metadata::{Image, feature::METADATA_VERSION};
 
 /// Level of `metadata.version` from which controllers register (3.7-IV0, KIP-919).
 const CONTROLLER_REGISTRATION: i16 = 15;
 
-/// Tracks whether a node's images have all ACLs since its start.
+/// Tracks whether a node has loaded all ACLs since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Completeness {
     /// `None` before the first image.
@@ -17,16 +17,18 @@ pub struct Completeness {
 }
 
 impl Completeness {
-    /// Notes the next image. `is_registered` is true if the image has the controller registration of this
-    /// start. That record follows all records that were committed before the start.
+    /// Records the next image. `is_registered` is true if the image contains the controller registration of
+    /// the current process. That proves the node has caught up, because the registration follows all records
+    /// that were committed before startup.
     pub fn observe(&mut self, image: &Image, is_registered: bool) {
         let level = image.feature_level(METADATA_VERSION);
-        // Old versions have no registrations. So their first record must be enough.
+        // Old metadata versions have no controller registration to wait for, so their first record has to
+        // suffice.
         let is_old = (1..CONTROLLER_REGISTRATION).contains(&level);
         self.knows_acls = Some(self.knows_acls.unwrap_or(level > 0) || is_old || is_registered);
     }
 
-    /// Notes that the latest image has all records that were committed before this start.
+    /// Records that the latest image contains everything that was committed before this process started.
     pub fn caught_up(&mut self) {
         self.knows_acls = Some(true);
     }
@@ -34,7 +36,8 @@ impl Completeness {
     /// True if the authorizer may use the ACLs of the latest image.
     #[must_use]
     pub fn is_complete(&self, image: &Image) -> bool {
-        // The first leader of a cluster has caught up before it writes the first records.
+        // The first leader of a new cluster counts as caught up before it has written the bootstrap records,
+        // so wait for those too.
         self.knows_acls == Some(true) && image.feature_level(METADATA_VERSION) > 0
     }
 }
@@ -56,7 +59,8 @@ mod tests {
         image
     }
 
-    /// Returns the decision after each image. A step has its level, and whether this start is registered.
+    /// Returns `is_complete` after each image. A step is a `metadata.version` level and the value of
+    /// `is_registered`.
     fn decisions<const N: usize>(steps: [(i16, bool); N]) -> [bool; N] {
         let mut completeness = Completeness::default();
         steps.map(|(level, is_registered)| {

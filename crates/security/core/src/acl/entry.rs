@@ -7,17 +7,17 @@ use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 
 use super::{AddressRange, Operation, ResourceKind};
 
-/// Code of the operation that stands for all operations.
+/// Wire code of the operation ALL.
 const ALL: i8 = 2;
-/// Code of the permission type that allows.
+/// Wire code of the permission type ALLOW.
 const ALLOW: i8 = 3;
-/// Code of the pattern type for exact names, and for `*`.
+/// Wire code of the pattern type for exact names and for `*`.
 pub(super) const LITERAL: i8 = 3;
-/// Code of the pattern type for prefixes of names.
+/// Wire code of the pattern type for name prefixes.
 pub(super) const PREFIXED: i8 = 4;
-/// Name of a resource or host that stands for all.
+/// The resource name or host that matches everything.
 pub(super) const WILDCARD: &str = "*";
-/// The principal that stands for all users.
+/// The principal that matches all users.
 pub(super) const EVERY_USER: &str = "User:*";
 
 /// Hosts that an ACL applies to.
@@ -26,8 +26,8 @@ enum Host {
     Any,
     One(IpAddr),
     Range(AddressRange),
-    /// The text is neither a range nor an address as Java prints addresses. As in Kafka, such an ACL never
-    /// applies.
+    /// The host is neither a CIDR range nor an address in the form that Java prints. As in Kafka, such an ACL
+    /// never applies.
     None,
 }
 
@@ -39,12 +39,12 @@ impl Host {
         if text.contains('/') {
             return AddressRange::parse(text).map_or(Self::None, Self::Range);
         }
-        // Kafka compares texts, and Java prints every IPv6 address in one way.
+        // Kafka compares hosts as strings, so an IPv6 address matches only in the form that Java prints.
         text.parse().ok().filter(|address| java_address(address) == text).map_or(Self::None, Self::One)
     }
 }
 
-/// Returns the address as Java's `InetAddress.getHostAddress` does. IPv6 addresses have all their groups:
+/// Formats an address like Java's `InetAddress.getHostAddress`, which does not abbreviate IPv6 addresses:
 /// `0:0:0:0:0:0:0:1`.
 pub fn java_address(address: &IpAddr) -> String {
     match address.to_canonical() {
@@ -73,7 +73,7 @@ impl Entry {
         }
     }
 
-    /// True if the ACL decides about the operation of a client at `host`.
+    /// True if the ACL applies to this operation by a client at `host`.
     pub(super) fn applies(&self, host: IpAddr, operation: Operation) -> bool {
         let here = match self.host {
             Host::Any => true,
@@ -89,7 +89,7 @@ impl Entry {
         self.operation == ALL || self.operation == operation as i8
     }
 
-    /// True if permission for the ACL's operation includes this one. Denials imply nothing.
+    /// True if permission for the ACL's operation implies `operation`. This holds only for ALLOW ACLs.
     fn implies(&self, operation: Operation) -> bool {
         use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         let is = |one: Operation| self.operation == one as i8;
@@ -101,7 +101,7 @@ impl Entry {
     }
 }
 
-/// An ACL as Kafka's log lines show it.
+/// Formats an ACL the way Kafka logs it.
 pub(super) struct Shown<'a>(pub(super) &'a AccessControlEntryRecord);
 
 impl fmt::Display for Shown<'_> {

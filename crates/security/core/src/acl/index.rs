@@ -1,4 +1,4 @@
-//! Finds the ACLs for a resource without looking at all others.
+//! An index that finds the ACLs matching a resource without scanning all ACLs.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +13,7 @@ pub(super) struct Index {
     /// ACLs for the name `*`, which apply to every resource.
     every: Option<Rules>,
     prefixes: Prefixes,
-    /// The ACLs of all patterns that allow something.
+    /// The ALLOW ACLs of all patterns.
     allowing: Rules,
 }
 
@@ -21,12 +21,12 @@ pub(super) struct Index {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     by_principal: HashMap<Box<str>, Vec<Entry>>,
-    /// ACLs for all users.
+    /// ACLs for all users (`User:*`).
     everyone: Vec<Entry>,
 }
 
 impl Rules {
-    /// Returns the ACLs of a principal.
+    /// Returns the ACLs that apply to a principal, including those for all users.
     pub(super) fn of(&self, principal: &str) -> impl Iterator<Item = &Entry> {
         let own = if self.by_principal.is_empty() { None } else { self.by_principal.get(principal) };
         own.into_iter().flatten().chain(&self.everyone)
@@ -42,17 +42,18 @@ impl Rules {
 
 /// Prefixed patterns, sorted.
 ///
-/// Suppose that `p` is the greatest prefix that is not greater than a name. Every prefix of the name is then
-/// a prefix of `p`, or `p` itself. So one binary search and a walk along `outer` find them all.
+/// Let `p` be the greatest pattern that sorts at or before a name. Every pattern that is a prefix of the name
+/// is then either `p` itself or a prefix of `p`, so one binary search followed by a walk along the `outer`
+/// links finds them all.
 #[derive(Debug, Default)]
 struct Prefixes {
-    /// First eight bytes of each pattern as a number. Most searches compare these numbers and then one
-    /// pattern.
+    /// The first eight bytes of each pattern as an integer, so that most searches compare integers and then
+    /// just one string.
     starts: Vec<u64>,
     patterns: Vec<Prefix>,
 }
 
-/// Returns the first eight bytes as a number with the same order. Zeros replace missing bytes.
+/// Returns the first eight bytes, padded with zeros, as an integer that preserves their sort order.
 fn start_of(text: &str) -> u64 {
     let mut start = [0; 8];
     let length = text.len().min(8);
@@ -127,12 +128,13 @@ impl Index {
         exact.into_iter().chain(self.prefixes.of(name)).chain(&self.every)
     }
 
-    /// Returns the ACLs that allow a principal something, on any resource.
+    /// Returns a principal's ALLOW ACLs on any resource.
     pub(super) fn allowing(&self, principal: &str) -> impl Iterator<Item = &Entry> {
         self.allowing.of(principal)
     }
 
-    /// Returns the ACLs of every pattern that matches all names of this ACL's pattern.
+    /// Returns the ACLs of every pattern that covers this ACL's pattern, that is, matches every name that it
+    /// matches.
     pub(super) fn around(&self, acl: &AccessControlEntryRecord) -> impl Iterator<Item = &Rules> {
         let name = acl.resource_name.as_str();
         let is_literal = acl.pattern_type == LITERAL;

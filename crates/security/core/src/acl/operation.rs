@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Operation that a request does on a resource. The numbers are Kafka's codes.
+/// An operation that a request performs on a resource. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Operation {
@@ -105,7 +105,8 @@ impl Operations {
         Self(kept.fold(0, |bits, operation| bits | 1 << operation as u16))
     }
 
-    /// Returns the set as responses contain it (KIP-430): bit N stands for the operation with code N.
+    /// Returns the bit field used in responses (KIP-430), in which bit N represents the operation with code
+    /// N.
     pub const fn bits(self) -> i32 {
         self.0 as i32
     }

@@ -11,10 +11,10 @@ pub struct AddressRange {
 }
 
 impl AddressRange {
-    /// Parses `ADDRESS/BITS`. The address may have other bits after its prefix, as in `10.0.0.1/8`.
+    /// Parses `ADDRESS/BITS`. The address may have host bits set, as in `10.0.0.1/8`.
     ///
     /// # Errors
-    /// The problem in Kafka's words.
+    /// Kafka's error message.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.contains(':') { parse_v6(text) } else { parse_v4(text) }
     }
@@ -37,7 +37,7 @@ impl AddressRange {
 fn parse_v4(text: &str) -> Result<AddressRange, String> {
     let unknown = || format!("Could not parse [{text}]");
     let (address, prefix) = text.split_once('/').ok_or_else(unknown)?;
-    // Java reads 010 as ten. So this does not use the parser of `Ipv4Addr`, which refuses it.
+    // Java parses 010 as ten, whereas the parser of `Ipv4Addr` rejects it, so parse the octets by hand.
     let number = |part: &str, digits| {
         let valid = (1..=digits).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
         if valid { part.parse::<u32>().map_err(|_| unknown()) } else { Err(unknown()) }
@@ -64,7 +64,7 @@ fn parse_v6(text: &str) -> Result<AddressRange, String> {
     let Some(prefix) = u32::try_from(prefix).ok().filter(|prefix| *prefix <= 128) else {
         return unknown(text, " - prefix length must be between 0 and 128");
     };
-    // Java also accepts brackets and a zone, as in `[fe80::1%1]`. The zone decides nothing.
+    // Java also accepts brackets and a zone id, as in `[fe80::1%1]`. The zone does not affect matching.
     let bare = address.strip_prefix('[').and_then(|inside| inside.strip_suffix(']')).unwrap_or(address);
     let bare = bare.split_once('%').map_or(bare, |(bare, _)| bare);
     match bare.parse::<Ipv6Addr>() {

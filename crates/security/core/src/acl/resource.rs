@@ -1,6 +1,6 @@
 //! The resources that ACLs protect.
 
-/// Type of a resource. The numbers are Kafka's codes.
+/// The type of a resource. The discriminants are Kafka's wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum ResourceKind {
@@ -53,7 +53,7 @@ impl ResourceKind {
 pub struct Resource<'a> {
     /// Its type.
     pub kind: ResourceKind,
-    /// Its name, without patterns.
+    /// Its literal name, which is never interpreted as a pattern.
     pub name: &'a str,
 }
 

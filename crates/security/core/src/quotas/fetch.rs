@@ -1,40 +1,43 @@
-//! Quotas of consumers: how large a Fetch response may be, and when it is sent without records.
+//! Consumer quotas: how large a Fetch response may be, and when it is sent without records.
 
 use ottla_types::Millis;
 
 use super::{ClientQuotas, QuotaType};
 
-/// The result of counting a Fetch response.
+/// The result of charging a Fetch response to a client's quotas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchCharge {
     /// The quota that causes the throttle time.
     pub kind: QuotaType,
     /// Time in milliseconds that the client must wait. 0 if the client is within its quotas.
     pub throttle_ms: i32,
-    /// True if the client gets no records. Their bytes are not counted then.
+    /// True if the response must be sent without records, whose bytes are then not charged.
     pub is_refused: bool,
 }
 
 impl ClientQuotas {
-    /// Returns the maximum bytes of records for a consumer. That is the rest of its quota, because a larger
-    /// response would not be sent. At least 1, so that a consumer at the end of a log still waits.
+    /// Returns the maximum number of record bytes to read for a consumer. This is its remaining quota,
+    /// because a larger response would not be sent. It is at least 1, so that a fetch at the end of the log
+    /// still waits for new records.
     #[must_use]
     pub fn fetch_max_bytes(&self, now: Millis) -> usize {
         // The conversion saturates.
         self.of(QuotaType::Fetch).map_or(usize::MAX, |usage| usage.left(now).max(1.0) as usize)
     }
 
-    /// Counts records that a consumer gets in any case. Returns the throttle time in milliseconds.
+    /// Charges for records that the consumer receives regardless of its quota. Returns the throttle time in
+    /// milliseconds.
     #[must_use]
     pub fn charge_sent(&self, now: Millis, bytes: usize) -> i32 {
         self.of(QuotaType::Fetch).map_or(0, |usage| usage.charge(now, bytes as f64))
     }
 
-    /// Counts the bytes of a consumer's Fetch response. `for_time` is the throttle time in milliseconds that
-    /// the client's request quota causes.
+    /// Charges for the bytes of a consumer's Fetch response. `for_time` is the throttle time in milliseconds
+    /// that results from the client's request quota.
     ///
-    /// A single batch can be larger than the quota allows. A client within its quota gets that batch, and
-    /// then waits longer. Otherwise the client could never read on.
+    /// A single batch can be larger than the whole quota window allows. A client that is within its quota
+    /// still receives such a batch and is then throttled for longer, because it could otherwise never get
+    /// past it.
     #[must_use]
     pub fn charge_fetch(&self, now: Millis, bytes: usize, for_time: i32) -> FetchCharge {
         let usage = self.of(QuotaType::Fetch);

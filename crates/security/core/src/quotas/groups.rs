@@ -1,4 +1,5 @@
-//! A map with a limited size for the clients that share a quota.
+//! A bounded map that holds the state of each quota group: a set of clients that share a quota. These groups
+//! are unrelated to consumer groups.
 
 use std::collections::HashMap;
 
@@ -6,15 +7,15 @@ use ottla_types::Millis;
 
 /// Time in milliseconds after which the state of an unused group is deleted, as in Kafka.
 const EXPIRY_MS: i64 = 3_600_000;
-/// Time in milliseconds between two searches for unused groups.
+/// Interval in milliseconds between scans for unused groups.
 const SEARCH_MS: i64 = 60_000;
-/// Maximum number of groups. Beyond it, the groups that were used longest ago are deleted.
+/// Maximum number of groups. Beyond it, the least recently used groups are evicted.
 pub(super) const MAX_GROUPS: usize = 10_000;
-/// Maximum size in bytes of the names of all groups. Beyond it, the groups that were used longest ago are
-/// deleted.
+/// Maximum total size of the group names in bytes. Beyond it, the least recently used groups are evicted.
 const MAX_NAME_BYTES: usize = 8 << 20;
 
-/// The clients that share a quota. An empty user stands for all users, an empty client id for all client ids.
+/// The clients that share a quota. An empty user or client id means that the group is not restricted by that
+/// field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Group {
     /// Name of the user.
@@ -34,7 +35,7 @@ pub(super) trait LastUsed {
     fn last_used(&self) -> Millis;
 }
 
-/// The state of groups. A client can send a new client id with each request, so the size is limited.
+/// The state of each group. The map is bounded, because a client can send a new client id with every request.
 #[derive(Debug)]
 pub(super) struct Groups<T> {
     held: HashMap<Group, T>,
@@ -53,8 +54,8 @@ impl<T: LastUsed> Groups<T> {
         self.held.iter()
     }
 
-    /// Returns the state of a group, which `new` creates at the first use. Also returns true if other groups
-    /// were deleted.
+    /// Returns the state of a group, creating it with `new` on first use, and whether other groups were
+    /// evicted.
     pub(super) fn get_or_insert(
         &mut self,
         group: Group,
@@ -84,14 +85,14 @@ impl<T: LastUsed> Groups<T> {
         if !is_full(self) {
             return has_forgotten;
         }
-        // Deleting half of the groups at once keeps the average cost of a new one constant.
+        // Evicting half of the groups at once keeps the amortized cost of an insertion constant.
         let mut times: Vec<Millis> = self.held.values().map(T::last_used).collect();
         let middle = times.len() / 2;
         let (_, &mut median, _) = times.select_nth_unstable(middle);
         self.keep(|state| state.last_used() > median)
     }
 
-    /// Deletes the other groups. Returns true if there were any.
+    /// Deletes the groups for which `is_kept` returns false. Returns true if there were any.
     pub(super) fn keep(&mut self, is_kept: impl Fn(&T) -> bool) -> bool {
         let before = self.held.len();
         self.held.retain(|_, state| is_kept(state));

@@ -6,22 +6,29 @@ use ottla_codec::persisted::metadata::ClientQuotaRecord;
 
 use super::Group;
 
-/// The values of one quota key, for users, client ids, and pairs of both.
+/// The configured limits of one quota type, for users, client ids, and pairs of both.
 ///
-/// The first of these levels that has a value applies to a client: the user with the client id, the user with
-/// any client id, the user, any user with the client id, any user with any client id, any user, the client
-/// id, any client id.
+/// A client gets the limit of the first of these levels that has one:
+///
+/// 1. this user and this client id
+/// 2. this user and the default client id
+/// 3. this user
+/// 4. the default user and this client id
+/// 5. the default user and the default client id
+/// 6. the default user
+/// 7. this client id
+/// 8. the default client id
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Limits {
     users: HashMap<Box<str>, UserLimits>,
-    /// For users without a value of their own.
+    /// The limits of the default user, which apply to users without their own.
     any_user: UserLimits,
-    /// Without regard to the user.
+    /// The limits for client ids, regardless of the user.
     clients: ClientLimits,
     levels: Levels,
 }
 
-/// True for each kind of entity that has a value.
+/// Which kinds of entities have at least one limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Levels {
     pairs: bool,
@@ -38,7 +45,7 @@ struct UserLimits {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct ClientLimits {
     named: HashMap<Box<str>, f64>,
-    /// For client ids without a value of their own.
+    /// The limit of the default client id, which applies to client ids without their own.
     any: Option<f64>,
 }
 
@@ -56,7 +63,7 @@ impl ClientLimits {
 }
 
 impl Limits {
-    /// Reads the values of `key`.
+    /// Collects the limits for the quota named `key`.
     pub fn of<'a>(key: &str, records: impl Iterator<Item = &'a ClientQuotaRecord>) -> Self {
         let mut limits = Self::default();
         for record in records.filter(|record| record.key.as_str() == key) {
@@ -84,21 +91,21 @@ impl Limits {
                     limits.clients.set(client_id, record.value);
                     limits.levels.clients = true;
                 }
-                // An address, which has no quota of this kind.
+                // An IP entity, to which this type of quota does not apply.
                 (None, None) => {}
             }
         }
         limits
     }
 
-    /// True if there is no value.
+    /// True if no limit is configured.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.levels == Levels::default()
     }
 
-    /// Returns the clients that share a quota with this one. As in Kafka, this depends on which levels have
-    /// any values.
+    /// Returns the group of clients that share a quota with this one. As in Kafka, this depends on which
+    /// levels have limits.
     #[must_use]
     pub fn group(&self, user: &str, client_id: &str) -> Group {
         let (by_user, by_client) = self.scope(user, client_id);
@@ -134,7 +141,7 @@ impl Limits {
             (false, false) => of_user.find_map(|user| user.clients.of(client_id)),
             (false, true) => of_user.find_map(|user| user.own),
             (true, false) => self.clients.of(client_id),
-            // Kafka does not limit clients with an empty client id by quotas of client ids.
+            // Kafka does not apply client id quotas to clients with an empty client id.
             (true, true) => None,
         }
     }
@@ -174,7 +181,7 @@ pub(super) mod tests {
 
     #[test]
     fn most_specific_level_applies() {
-        // Each level has its number as value.
+        // The limit of each level is its number.
         let levels = [
             (Some("ann"), Some("app")),
             (Some("ann"), Some("*")),

@@ -1,8 +1,9 @@
-//! Budgets for the creation and deletion of partitions (KIP-599).
+//! The controller mutation quota, which limits the creation and deletion of partitions (KIP-599).
 //!
-//! Each group of clients has a bucket of permits, one per partition. The bucket refills at the rate of the
-//! quota. A change is allowed while the bucket is not below zero, and may then take any number of permits. So
-//! a single large change is possible, and the client must wait until the bucket has recovered.
+//! Each group of clients has a token bucket that refills at the rate of the quota, and each partition costs
+//! one permit. A mutation is admitted as long as the balance is not negative, and may then take any number of
+//! permits. This allows a single large mutation, after which the client must wait until the balance is back
+//! at zero.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,7 +16,7 @@ use super::{
     groups::{Groups, LastUsed},
 };
 
-/// Key of the quota's values.
+/// The name of the quota's config.
 pub(super) const KEY: &str = "controller_mutation_rate";
 
 /// The quota records of the metadata image.
@@ -28,12 +29,12 @@ pub struct Requester {
     pub user: String,
     /// Client id.
     pub client_id: String,
-    /// True if the client knows THROTTLING_QUOTA_EXCEEDED. Changes of other clients are made even above their
-    /// quota.
+    /// True if the client's request version supports THROTTLING_QUOTA_EXCEEDED. The mutations of older
+    /// clients are executed even if they exceed the quota.
     pub knows_refusals: bool,
 }
 
-/// The budgets of all clients.
+/// The token buckets of all clients.
 #[derive(Debug, Default)]
 pub struct Mutations {
     /// The records that `limits` was read from.
@@ -55,12 +56,12 @@ impl LastUsed for Bucket {
 }
 
 impl Mutations {
-    /// Takes permits for a change of `partitions` partitions. Returns the time in milliseconds that the
-    /// client must wait before its next change; 0 for none.
+    /// Takes the permits for creating or deleting `partitions` partitions. Returns the throttle time in
+    /// milliseconds, which is 0 if the client need not wait.
     ///
     /// # Errors
-    /// The client's budget is used up, and the change must not be made. The error is the time until it is
-    /// possible.
+    /// The client has exceeded its quota, and the mutation must not be executed. The error is the time in
+    /// milliseconds until a retry can succeed.
     pub fn charge(
         &mut self,
         records: &Records,

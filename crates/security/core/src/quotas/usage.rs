@@ -1,4 +1,4 @@
-//! Use of a quota by its clients, and the time that they must wait above it.
+//! Measures the usage of a quota, and computes the throttle time of clients that exceed it.
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
@@ -10,11 +10,11 @@ use ottla_types::Millis;
 
 use super::{Window, groups::LastUsed};
 
-/// The use of one quota by the clients that share it.
+/// The usage of one quota by the clients that share it.
 #[derive(Debug)]
 pub struct Usage {
     window: Window,
-    /// Bits of the limit per second. Infinity if there is none.
+    /// The limit per second, as the bits of an `f64`. Infinity if there is no limit.
     limit: AtomicU64,
     /// Time of the last use, or the end of a client's throttle time, in milliseconds.
     last_used: AtomicI64,
@@ -24,12 +24,12 @@ pub struct Usage {
 #[derive(Debug)]
 struct Measured {
     amounts: Samples,
-    /// Sum and number of the throttle times.
+    /// The sum and the count of the throttle times.
     throttled: [Samples; 2],
 }
 
 impl Usage {
-    /// Creates the state before the first use.
+    /// Creates a tracker with no recorded usage.
     #[must_use]
     pub fn new(window: Window, limit: Option<f64>, now: Millis) -> Self {
         let usage = Self {
@@ -45,13 +45,13 @@ impl Usage {
         usage
     }
 
-    /// Averages the throttle times over another window than the use.
+    /// Averages the throttle times over a different window than the usage.
     pub(super) fn with_throttle_window(self, window: Window) -> Self {
         self.lock().throttled = [(); 2].map(|()| Samples::new(window.samples, window.sample_ms));
         self
     }
 
-    /// Replaces the limit per second. It also applies to what was used before.
+    /// Replaces the limit per second. The new limit also applies to usage that is already recorded.
     pub fn set_limit(&self, limit: Option<f64>) {
         self.limit.store(limit.unwrap_or(f64::INFINITY).to_bits(), Ordering::Relaxed);
     }
@@ -74,7 +74,7 @@ impl Usage {
         self.excess_ms(&mut measured, now)
     }
 
-    /// Adds an amount without a check. A negative amount takes an earlier one back.
+    /// Adds an amount without checking the quota. A negative amount refunds an earlier charge.
     pub fn add(&self, now: Millis, amount: f64) {
         self.lock().amounts.add(now.0, amount);
         self.last_used.fetch_max(now.0, Ordering::Relaxed);
@@ -85,9 +85,9 @@ impl Usage {
         self.excess_ms(&mut self.lock(), now)
     }
 
-    /// Returns the time after which the average is within the limit again, if nothing is added.
+    /// Returns the time until the average rate is back within the limit, assuming no further usage.
     ///
-    /// An average of O over the time W needs X more time to fall to the limit T: O * W / (W + X) = T.
+    /// For an observed rate O over the window W and the limit T, this is the X for which O * W / (W + X) = T.
     fn excess_ms(&self, measured: &mut Measured, now: Millis) -> i32 {
         let limit = self.limit();
         let window_ms = measured.amounts.window_ms(now.0) as f64;
@@ -115,14 +115,14 @@ impl Usage {
 
     /// Records that a client was told to wait.
     pub fn throttled(&self, now: Millis, ms: i32) {
-        // A client that waits is not idle.
+        // A throttled client is not idle, so its state must not expire while it waits.
         self.last_used.fetch_max(now.plus(ms.into()).0, Ordering::Relaxed);
         let [sum, count] = &mut self.lock().throttled;
         sum.add(now.0, f64::from(ms));
         count.add(now.0, 1.0);
     }
 
-    /// Returns the average use per second.
+    /// Returns the average usage per second.
     #[must_use]
     pub fn rate(&self, now: Millis) -> f64 {
         let amounts = &mut self.lock().amounts;

@@ -1,8 +1,9 @@
-//! The state of a connection on a listener with SASL.
+//! The authentication state of a connection on a SASL listener.
 //!
-//! A client first sends SaslHandshake with a mechanism, then tokens. After version 0 of the handshake, tokens
-//! are frames without a request header (KIP-43). After version 1, they are in SaslAuthenticate (KIP-152). If
-//! the session has a limited lifetime, the client begins again with SaslHandshake before its end (KIP-368).
+//! A client first sends SaslHandshake to select a mechanism, and then exchanges tokens. With version 0 of the
+//! handshake, the tokens are raw frames without a request header (KIP-43). With version 1, they are wrapped
+//! in SaslAuthenticate (KIP-152). If the session has a limited lifetime, the client re-authenticates before
+//! it expires, starting with another SaslHandshake (KIP-368).
 
 use ottla_config::{SaslListener, SaslMechanism};
 use ottla_types::Millis;
@@ -13,9 +14,9 @@ use super::{
 };
 use crate::Principal;
 
-/// Minimum time between two authentications of a connection, in milliseconds. Earlier ones are refused.
+/// Minimum time between re-authentications of a connection, in milliseconds. Earlier attempts are refused.
 const MIN_INTERVAL: i64 = 1000;
-/// Maximum number of characters of an unknown mechanism's name in messages.
+/// The name of an unknown mechanism is truncated to this many characters in error messages.
 const SHOWN: usize = 100;
 
 /// The kind of frame that a connection expects next.
@@ -31,7 +32,7 @@ pub enum Stage {
     Requests,
 }
 
-/// Answer to a token.
+/// The server's response to a token that has not failed the exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted {
     /// Token for the client.
@@ -39,17 +40,17 @@ pub struct Accepted {
     /// Time in milliseconds until the client must authenticate again. 0 if there is no limit, or if the
     /// exchange has not ended.
     pub lifetime_ms: i64,
-    /// The reason why the client's token is invalid. The client must confirm the answer, and then gets a
+    /// Why the client's OAuth token is invalid. The client must acknowledge this response, and then gets a
     /// [`Failure`].
     pub problem: Option<TokenError>,
 }
 
-/// Reason why a client has not authenticated. Its connection must be closed.
+/// Why authentication failed. The connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// Message for the client.
     pub message: String,
-    /// More details for the log. An attacker must not see them.
+    /// Details for the log only, because they could help an attacker.
     pub details: Option<String>,
 }
 
@@ -59,12 +60,12 @@ impl Failure {
     }
 }
 
-/// The authentication of one connection.
+/// The authentication state of one connection.
 #[derive(Debug, Default)]
 pub struct Authentication {
     progress: Progress,
     session: Option<Session>,
-    /// Time when the client last began to authenticate again.
+    /// When the client last started to re-authenticate.
     restarted: Option<Millis>,
 }
 
@@ -77,7 +78,7 @@ enum Progress {
         exchange: Exchange,
         framed: bool,
     },
-    /// The client wants to authenticate again with another mechanism. Its next token is refused.
+    /// The client tries to re-authenticate with a different mechanism, so its next token will be rejected.
     OtherMechanism {
         message: String,
         framed: bool,
@@ -109,23 +110,23 @@ impl Authentication {
         }
     }
 
-    /// True if the next token is one of GSSAPI. The Kerberos library then reads and locks files.
+    /// True if the next token is a GSSAPI token, for which the Kerberos library reads and locks files.
     pub fn reads_files(&self) -> bool {
         matches!(self.progress, Progress::Tokens { mechanism: SaslMechanism::Gssapi, .. })
     }
 
-    /// Returns the identity of the client. `None` before its first success.
+    /// Returns the client's principal, or `None` until it has authenticated for the first time.
     pub fn principal(&self) -> Option<&Principal> {
         self.session.as_ref().map(|session| &session.principal)
     }
 
-    /// True if the client should have authenticated again before `now`. Its requests are then refused.
+    /// True if the session expired before `now` without re-authentication, so that requests must be refused.
     pub fn is_expired(&self, now: Millis) -> bool {
         self.session.as_ref().and_then(|session| session.expires).is_some_and(|expires| now > expires)
     }
 
-    /// Begins a new authentication of an authenticated client. Returns false if the client must not do that:
-    /// its session has no limit, or the last time was less than a second ago.
+    /// Starts the re-authentication of a client. Returns false if that is not allowed, because the session
+    /// does not expire or the previous re-authentication started less than a second ago.
     pub fn restart(&mut self, now: Millis) -> bool {
         let is_limited = self.session.as_ref().is_some_and(|session| session.expires.is_some());
         let is_early = self.restarted.is_some_and(|last| now.since(last) < MIN_INTERVAL);
@@ -162,10 +163,10 @@ impl Authentication {
         Ok(())
     }
 
-    /// Checks a token of the client.
+    /// Processes a token from the client.
     ///
     /// # Errors
-    /// The client has not authenticated.
+    /// Authentication has failed.
     pub fn token(
         &mut self,
         rules: &SaslListener,
@@ -209,7 +210,7 @@ impl Authentication {
         principal: Principal,
         expires: Option<Millis>,
     ) -> Result<(), Failure> {
-        // A client may change from a password to a token of the same user.
+        // Compare only the names, because a client may switch from a password to a token of the same user.
         if let Some(before) = self.principal().filter(|before| before.as_str() != principal.as_str()) {
             let name = |principal: &Principal| format!("{}.{}", principal.kind(), principal.name());
             let before = name(before);
@@ -223,8 +224,8 @@ impl Authentication {
     }
 }
 
-/// Returns the milliseconds until the client must authenticate again: the smaller of the credential's rest
-/// and `connections.max.reauth.ms`. `None` if neither is limited.
+/// Returns the session lifetime in milliseconds: the credential's remaining lifetime or
+/// `connections.max.reauth.ms`, whichever is smaller. `None` if neither is limited.
 fn lifetime(identity: &Identity, max_reauth_ms: i64, wall: Millis) -> Option<i64> {
     let credential = identity.expires.map(|expires| expires.since(wall).max(0));
     let configured = Some(max_reauth_ms).filter(|ms| *ms > 0);

@@ -1,4 +1,4 @@
-//! OAUTHBEARER (RFC 7628): the client sends a token of an identity provider.
+//! OAUTHBEARER (RFC 7628): the client sends a token issued by an identity provider.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use super::{
     jwt::{self, TokenError},
 };
 
-/// Separates the parts of a message. Alone, it confirms the error of a server.
+/// Separates the parts of a message. As a message by itself, it acknowledges the server's error response.
 const SEPARATOR: char = '\u{1}';
 
 /// An exchange in progress.
 #[derive(Debug, Default)]
 pub(super) struct Server {
-    /// The answer that refused a token. The client confirms it, and the exchange fails.
+    /// The error response, if a token was rejected. Once the client acknowledges it, the exchange fails.
     refused: Option<String>,
 }
 
 impl Server {
-    /// Checks a message of the client.
+    /// Processes a message from the client.
     pub(super) fn step(
         &mut self,
         message: &[u8],
@@ -28,11 +28,11 @@ impl Server {
         around: &Surroundings<'_>,
     ) -> Result<Step, Refusal> {
         if let Some(answer) = &self.refused {
-            // Kafka checks another token here. So its clients can try any number of them, without the delay
-            // after a failure.
+            // Kafka accepts another token here, which lets a client try any number of tokens without the
+            // delay that follows a failed authentication.
             return Err(match message == [SEPARATOR as u8] {
                 true => Refusal::Told(answer.clone()),
-                false => Refusal::Hidden("the client has not confirmed the refusal of its token".into()),
+                false => Refusal::Hidden("the client did not acknowledge its token's rejection".into()),
             });
         }
         let malformed = || Refusal::Hidden("Invalid OAUTHBEARER client first message".into());
@@ -61,7 +61,8 @@ impl Server {
                     }
                 };
                 self.refused = Some(answer.clone());
-                // Some clients close the connection now. So the problem must be reported at once.
+                // Report the problem now, because some clients close the connection instead of acknowledging
+                // it.
                 Ok(Step::Refused(answer.into(), fault))
             }
         }
@@ -75,7 +76,7 @@ pub(super) fn message(token: &str, extensions: &BTreeMap<String, String>) -> Vec
     format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{extensions}{SEPARATOR}").into_bytes()
 }
 
-/// Returns the message that confirms the error of a server.
+/// Returns the message that acknowledges the server's error response.
 pub(super) fn confirmation() -> Vec<u8> {
     vec![SEPARATOR as u8]
 }
@@ -122,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// Some clients close the connection and confirm nothing.
+    /// Some clients close the connection without acknowledging the error.
     #[test]
     fn reports_a_missing_key_before_the_client_confirms() {
         let url = "file:///keys".into();

@@ -1,4 +1,4 @@
-//! The client's side of an exchange: this process authenticates to a node.
+//! The client side of a SASL exchange, with which this process authenticates to a node.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use super::{
     scram::{ClientFinal, ClientFirst, Hash, MIN_ITERATIONS, ServerFirst, random_text},
 };
 
-/// Maximum number of iterations that a server may demand. More would occupy a thread for too long.
+/// Maximum SCRAM iteration count that a server may request. More would block a thread for too long.
 const MAX_ITERATIONS: i32 = 1 << 17;
-/// Maximum number of characters of a server's error in the log.
+/// A server's error message is truncated to this many characters for the log.
 const SHOWN: usize = 200;
 
 /// A client's exchange with a server.
@@ -22,17 +22,17 @@ pub struct Client(State);
 
 #[derive(Debug)]
 enum State {
-    /// The next answer of the server ends the exchange.
+    /// The server's next response ends the exchange.
     Last,
     /// The first message of SCRAM was sent.
     First { hash: Hash, password: Secret, nonce: String, bare: String },
     /// The proof was sent, and the server must answer with this signature.
     Proven { signature: Vec<u8> },
-    /// A token was sent. The server only answers if the token is invalid.
+    /// An OAuth token was sent. The server's response is empty unless the token is invalid.
     Token,
-    /// The error of the server was confirmed. Its next answer must be a refusal.
+    /// The server's error response was acknowledged, so the server must now fail the exchange.
     Refused(String),
-    /// The Kerberos library negotiates.
+    /// A GSSAPI exchange is in progress.
     Ticket(gssapi::Client),
 }
 
@@ -53,8 +53,7 @@ impl Client {
         (Self(State::First { hash, password, nonce, bare }), message.into_bytes())
     }
 
-    /// Begins an exchange with a token of an identity provider. Returns the first message for the server,
-    /// too.
+    /// Begins an exchange with an OAuth token. Also returns the first message for the server.
     pub fn with_token(token: &str, extensions: &BTreeMap<String, String>) -> (Self, Vec<u8>) {
         (Self(State::Token), bearer::message(token, extensions))
     }
@@ -62,16 +61,17 @@ impl Client {
     /// Begins an exchange with a Kerberos ticket. Returns the first token for the server, too.
     ///
     /// # Errors
-    /// A message of the Kerberos library. It has no ticket, or cannot get one.
+    /// The Kerberos library's message if it has no ticket and cannot obtain one.
     pub fn with_ticket(context: Box<dyn SecurityContext>) -> Result<(Self, Vec<u8>), String> {
         let (client, token) = gssapi::Client::new(context)?;
         Ok((Self(State::Ticket(client)), token))
     }
 
-    /// Returns the answer to a token of the server, or `None` if the exchange has succeeded.
+    /// Returns the response to a challenge from the server, or `None` if the exchange has succeeded.
     ///
     /// # Errors
-    /// A message for the log. The server is malformed, or does not know the password.
+    /// A message for the log, for example if the server's message is malformed or the server does not know
+    /// the password.
     pub fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match std::mem::replace(&mut self.0, State::Last) {
             State::Last => Ok(None),
@@ -113,9 +113,9 @@ impl Client {
         if !first.nonce.starts_with(nonce) {
             return Err("the first SCRAM message of the server has a wrong nonce");
         }
-        // With few iterations, a false server could soon find the password for the proof.
+        // With a low iteration count, a rogue server could quickly brute-force the password from the proof.
         if !(MIN_ITERATIONS..=MAX_ITERATIONS).contains(&first.iterations) {
-            return Err("the server demands too few or too many iterations of SCRAM");
+            return Err("the server's SCRAM iteration count is too low or too high");
         }
         let salted = hash.salted_password(&password.0, &first.salt, first.iterations);
         let without_proof = ClientFinal::write_without_proof(first.nonce);

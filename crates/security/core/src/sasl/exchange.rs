@@ -1,4 +1,4 @@
-//! The server's side of one exchange of tokens, in any mechanism.
+//! The server side of a SASL exchange, for all mechanisms.
 
 use ottla_config::{SaslMechanism, SaslRules};
 use ottla_metadata::Image;
@@ -7,23 +7,23 @@ use ottla_types::Millis;
 use super::{KeySets, Random, TokenError, bearer, gssapi, plain, scram};
 use crate::Principal;
 
-/// Maximum size in bytes of a token with a password or its proof. Longer ones are refused before they are
-/// parsed, because the parts of a SCRAM message stay in memory until the client answers.
+/// Maximum size of a PLAIN or SCRAM token in bytes. Longer ones are rejected before they are parsed, because
+/// parts of a SCRAM message stay in memory until the client responds.
 const MAX_TOKEN: usize = 4 << 10;
 /// Maximum size in bytes of an OAuth token or a Kerberos ticket. Longer ones are refused before they are
 /// parsed.
 const MAX_TICKET: usize = 64 << 10;
 
-/// Everything that a decision about a token depends on.
+/// The external inputs that are needed to verify a token.
 #[derive(Clone, Copy, Debug)]
 pub struct Surroundings<'a> {
     /// The cluster's metadata, which has the credentials of users.
     pub image: &'a Image,
     /// `delegation.token.secret.key`. `None` if there are no delegation tokens.
     pub token_secret: Option<&'a str>,
-    /// Credentials that earlier logins with delegation tokens have computed.
+    /// Cache of the SCRAM credentials derived from delegation tokens.
     pub token_credentials: &'a scram::TokenCredentials,
-    /// Keys that sign the tokens of OAUTHBEARER.
+    /// The keys that verify OAUTHBEARER tokens.
     pub keys: &'a KeySets,
     /// The system's Kerberos library. `None` if there is none.
     pub kerberos: Option<&'a dyn gssapi::Kerberos>,
@@ -37,7 +37,8 @@ pub struct Surroundings<'a> {
 
 #[cfg(test)]
 impl<'a> Surroundings<'a> {
-    /// Surroundings at the time 0, without keys of an identity provider. The secret of tokens is `secret`.
+    /// Returns inputs for tests: time 0, no identity provider keys, and `secret` as the delegation token
+    /// secret.
     pub(super) fn of(image: &'a Image) -> Self {
         Self {
             image,
@@ -52,19 +53,19 @@ impl<'a> Surroundings<'a> {
     }
 }
 
-/// Answer to a valid token.
+/// The outcome of a step that has not failed the exchange.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// The client must send another token.
     Challenge(Vec<u8>),
-    /// The token of an identity provider is invalid. The client gets this answer and must confirm it. Then
-    /// the exchange fails.
+    /// The OAuth token is invalid. The client receives this error response and must acknowledge it, after
+    /// which the exchange fails.
     Refused(Vec<u8>, TokenError),
     /// The client has authenticated.
     Done(Vec<u8>, Identity),
 }
 
-/// Result of an exchange.
+/// The authenticated identity that results from a successful exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) principal: Principal,
@@ -83,7 +84,7 @@ impl Identity {
 pub(super) enum Refusal {
     /// The client gets this message.
     Told(String),
-    /// The client gets a general message, because this one may help an attacker.
+    /// The client gets a generic message instead of this one, which could help an attacker.
     Hidden(String),
 }
 
@@ -107,7 +108,7 @@ impl Exchange {
         }
     }
 
-    /// Checks a token of the client.
+    /// Processes a token from the client.
     pub(super) fn step(
         &mut self,
         token: &[u8],
@@ -121,7 +122,7 @@ impl Exchange {
         if token.len() > most {
             return Err(Refusal::Hidden(format!("the token has more than {most} bytes")));
         }
-        let missing = || Refusal::Hidden("the mechanism has no rules".into());
+        let missing = || Refusal::Hidden("the mechanism is not configured".into());
         match self {
             Self::Plain => plain::check(token, &rules.users),
             Self::Scram(server) => server.step(token, rules, around),

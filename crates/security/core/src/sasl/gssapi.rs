@@ -1,8 +1,8 @@
 //! GSSAPI (RFC 4752): the client proves its identity with a Kerberos ticket.
 //!
 //! The system's Kerberos library does the cryptography, behind the traits [`Kerberos`] and
-//! [`SecurityContext`]. This module has the messages around it. After both sides have proven who they are,
-//! they agree that the connection needs no further protection, because TLS does that.
+//! [`SecurityContext`]. This module implements the SASL messages around it. After mutual authentication, both
+//! sides agree to use no GSSAPI security layer, because protecting the connection is left to TLS.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use ottla_config::{KerberosIdentity, KerberosRules};
 use super::exchange::{Identity, Refusal, Step, Surroundings};
 use crate::{KerberosNames, Principal};
 
-/// The bit for a connection without protection by GSSAPI.
+/// The bit that means "no security layer".
 const NO_PROTECTION: u8 = 1;
 
 /// The system's Kerberos library.
@@ -25,11 +25,11 @@ pub trait Kerberos: fmt::Debug + Send + Sync {
 
 /// One side of an exchange in the Kerberos library. Errors are messages for the log.
 pub trait SecurityContext: fmt::Debug + Send {
-    /// Passes a token of the other side. Returns the answer, which may be empty. A client begins with an
+    /// Processes a token from the peer and returns the response, which may be empty. A client begins with an
     /// empty token.
     fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, String>;
 
-    /// True once both sides have proven who they are.
+    /// True once mutual authentication is complete.
     fn is_established(&self) -> bool;
 
     /// Returns the principals of the client and of the server, such as `ann@EXAMPLE.COM`.
@@ -48,16 +48,16 @@ pub(super) enum Server {
     /// The client has not sent a token.
     #[default]
     New,
-    /// The library needs more tokens.
+    /// The security context needs more tokens before it is established.
     Negotiating(Box<dyn SecurityContext>),
-    /// The client must confirm the last answer of the library with an empty token.
+    /// The context is established, and the client must acknowledge its last token with an empty one.
     Established(Box<dyn SecurityContext>),
-    /// The client must choose a protection.
+    /// The server has offered its security layers, and the client must choose one.
     Offered(Box<dyn SecurityContext>),
 }
 
 impl Server {
-    /// Checks a token of the client.
+    /// Processes a token from the client.
     pub(super) fn step(
         &mut self,
         token: &[u8],
@@ -87,7 +87,7 @@ impl Server {
         Ok(Step::Challenge(answer))
     }
 
-    /// Offers connections without protection only.
+    /// Offers "no security layer" as the only option.
     fn offer(&mut self, mut context: Box<dyn SecurityContext>) -> Result<Step, String> {
         let offer = context.wrap(&[NO_PROTECTION, 0, 0, 0])?;
         *self = Self::Offered(context);
@@ -95,8 +95,8 @@ impl Server {
     }
 }
 
-/// Checks the last message of the client: the chosen protection, and an authorization id. As Kafka, this
-/// server does not use that id.
+/// Checks the client's last message, which contains the chosen security layer and an authorization id. Like
+/// Kafka, this server ignores that id.
 fn choose(
     mut context: Box<dyn SecurityContext>,
     token: &[u8],
@@ -129,13 +129,13 @@ impl Client {
         Ok((Self { context, has_chosen: false }, token))
     }
 
-    /// Returns the answer to a token of the server, or `None` if the exchange has succeeded.
+    /// Returns the response to a challenge from the server, or `None` if the exchange has succeeded.
     pub(super) fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         if self.has_chosen {
             return Ok(None);
         }
         if !self.context.is_established() {
-            // The answer may be empty. The server needs it anyway.
+            // The response must be sent even if it is empty.
             return self.context.step(challenge).map(Some);
         }
         let offer = self.context.unwrap(challenge)?;
@@ -182,7 +182,7 @@ mod tests {
             }
             self.client = String::from_utf8(token.to_vec()).map_err(|e| e.to_string())?;
             match self.client.contains('@') {
-                // Clients with a host expect an answer.
+                // Principals with a host component expect a response token.
                 true => Ok(if self.client.contains('/') { b"server".to_vec() } else { Vec::new() }),
                 false => Err("Invalid token was supplied".into()),
             }
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn client_and_server_agree() {
         for (principal, missing) in [("ann@REALM", 1), ("ann/host@REALM", 2)] {
-            // A client that needs no answer of the server is established at once.
+            // The context of a client that needs no response from the server is established immediately.
             let context = FakeContext { is_client: true, missing, client: principal.into() };
             let (mut client, _) = Client::new(Box::new(context)).expect("a token");
             let mut server = Server::default();

@@ -1,4 +1,4 @@
-//! Tokens of identity providers: JSON Web Tokens (RFC 7519).
+//! Validates the JSON Web Tokens (RFC 7519) that identity providers issue.
 
 mod form;
 mod keys;
@@ -13,23 +13,23 @@ use serde_json::{Map, Value, json};
 
 use super::exchange::Identity;
 
-/// Maximum number of characters of a client's text in the log.
+/// Strings supplied by a client are truncated to this many characters for the log.
 const SHOWN: usize = 100;
-/// Maximum remaining lifetime of a token in milliseconds, about 292 years. A token that lives longer is
-/// refused. Kafka counts a session's nanoseconds in 64 bits. So it refuses an `exp` in milliseconds, which
-/// would never expire.
+/// Maximum remaining lifetime of a token in milliseconds, about 292 years. Longer-lived tokens are rejected,
+/// as in Kafka, which holds a session's lifetime as 64-bit nanoseconds. This catches an `exp` that is given
+/// in milliseconds instead of seconds, and would never expire.
 const MAX_LIFETIME_MS: i64 = i64::MAX / 1_000_000;
 
 /// Reason why a token is refused. Its text is only for the log, because it could help an attacker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The provider's keys have none that can verify the token. They may be old, and should be read again.
+    /// None of the provider's keys can verify the token. The cached keys may be stale and should be reloaded.
     #[error("{0}")]
     NoKey(String),
-    /// The token lacks this one of the required scopes.
+    /// The token lacks this required scope.
     #[error("the token lacks the scope {0}")]
     MissingScope(String),
-    /// The token breaks another rule.
+    /// The token is invalid for another reason.
     #[error("{0}")]
     Invalid(String),
 }
@@ -74,7 +74,7 @@ pub(super) fn check(
     }
     let expires = check_time(&claims, rules, wall)?;
     check_scope(&claims, rules)?;
-    // Kafka trims the user of signed tokens only.
+    // Kafka trims the user name only in signed tokens.
     let user = text(&claims, &rules.user_claim).map(|user| if is_signed { form::trim(user) } else { user });
     let user = user.filter(|user| !user.trim().is_empty());
     let user = user.ok_or_else(|| format!("the token has no claim {}", rules.user_claim))?;
@@ -88,7 +88,7 @@ fn check_signature(
     keys: Option<&KeySet>,
 ) -> Result<(), TokenError> {
     if header.contains_key("crit") {
-        return Err("the token has extensions that must be understood".into());
+        return Err("the token has critical extensions (the header crit), which are not supported".into());
     }
     let content = text(header, "cty").unwrap_or_default();
     if ["jwt", "application/jwt"].iter().any(|nested| content.eq_ignore_ascii_case(nested)) {
@@ -100,12 +100,12 @@ fn check_signature(
     keys.unwrap_or(&KeySet::default()).verify(algorithm, id, signed.as_bytes(), &signature)
 }
 
-/// Returns the first characters of a text that a client or a provider chose, for the log.
+/// Truncates a string supplied by a client or a provider for the log.
 fn shown(text: &str) -> String {
     text.chars().take(SHOWN).collect()
 }
 
-/// Checks issuer and audience, if the configuration names them.
+/// Checks the issuer and the audience, if expected values are configured.
 fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), TokenError> {
     if let Some(issuer) = &rules.issuer
         && text(claims, "iss") != Some(issuer.as_str())
@@ -121,7 +121,7 @@ fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), 
     Ok(())
 }
 
-/// Returns the time at which the token expires.
+/// Validates the time claims, and returns the time at which the token expires.
 fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) -> Result<Millis, TokenError> {
     let time = |name: &str| {
         claims.get(name).and_then(Value::as_f64).map(|seconds| Millis((seconds * 1000.0) as i64))
@@ -144,7 +144,7 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
             return Err("the claim exp is before iat or nbf".into());
         }
     }
-    // As in Kafka, the time of issue counts only for unsigned tokens.
+    // As in Kafka, an `iat` in the future invalidates only unsigned tokens.
     let valid_from = if is_signed { time("nbf") } else { time("nbf").max(issued) };
     if valid_from.is_some_and(|from| from > wall.plus(rules.clock_skew_ms)) {
         return Err("the token is not valid yet".into());
@@ -181,7 +181,7 @@ pub fn unsigned_token(claims: &BTreeMap<String, Claim>, wall: Millis, seconds: i
     format!("{}.{}.", part(json!({ "alg": "none" })), part(Value::Object(all)))
 }
 
-/// Returns the time at which a token expires, by its own words. `None` if it is malformed.
+/// Returns the expiration time that a token claims, without verifying the token. `None` if it is malformed.
 pub fn expiry(token: &str) -> Option<Millis> {
     let claims = object(token.split('.').nth(1)?, false).ok()?;
     claims.get("exp")?.as_f64().map(|seconds| Millis((seconds * 1000.0) as i64))
@@ -198,7 +198,7 @@ pub fn token_in_response(text: &[u8]) -> Result<String, String> {
     token.map(str::to_owned).ok_or_else(|| "the response has no access_token".into())
 }
 
-/// Parses the header or the claims. Kafka refuses repeated names only in signed tokens.
+/// Parses the header or the claims. Like Kafka, this rejects duplicate member names only in signed tokens.
 fn object(part: &str, is_signed: bool) -> Result<Map<String, Value>, TokenError> {
     let malformed = "a part of the token is malformed";
     let json = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).map_err(|_| malformed)?;
@@ -213,7 +213,7 @@ fn text<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 
-/// Returns the texts of a claim that is a text or a list.
+/// Returns the strings of a claim that is either a string or an array.
 fn list<'a>(object: &'a Map<String, Value>, name: &str) -> Vec<&'a str> {
     match object.get(name) {
         Some(Value::String(one)) => vec![one],
@@ -258,7 +258,7 @@ mod tests {
             Self { random, pair }
         }
 
-        /// Returns the keys. `more` has further fields of the key, such as its id.
+        /// Returns the key set. `more` contains additional JSON fields of the key, such as its id.
         fn keys(&self, more: &str) -> KeySets {
             let point = self.pair.public_key().as_ref();
             let x = &point[1..33];
@@ -342,7 +342,7 @@ mod tests {
         let cases = [
             (with(r#""nbf":"999""#), "nbf is not a number"),
             (with(r#""nbf":101"#), "exp is before"),
-            (with(r#""jti":1"#), "jti is not a text"),
+            (with(r#""jti":1"#), "jti is not a string"),
             (with(r#""sub":"admin""#), "twice"),
             (with(r#""scope":" ""#), "the claim scope"),
             (with(r#""scope":["a","a "]"#), "the claim scope"),
@@ -459,7 +459,7 @@ mod tests {
             let mut changed = token.clone();
             changed.replace_range(at..=at, &to);
             let keys = provider.keys(ID);
-            // The last character of a part has bits without a meaning, which the decoder refuses.
+            // The last character of a part has unused bits, but the decoder rejects changes to those too.
             prop_assert_eq!(check(&changed, &rules(), &keys, Millis(0)).is_ok(), changed == token);
         }
 

@@ -13,7 +13,7 @@ pub(super) fn message(username: &str, password: &str) -> Vec<u8> {
     format!("\0{username}\0{password}").into_bytes()
 }
 
-/// Checks the message of a client. The texts are Kafka's.
+/// Verifies the client's message, with the same error messages as Kafka.
 pub(super) fn check(message: &[u8], users: &BTreeMap<String, Secret>) -> Result<Step, Refusal> {
     let text = String::from_utf8_lossy(message);
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
@@ -37,7 +37,8 @@ pub(super) fn check(message: &[u8], users: &BTreeMap<String, Secret>) -> Result<
     Ok(Step::Done(Vec::new(), Identity::user(username)))
 }
 
-/// Compares passwords. The time tells neither where they differ nor whether the user exists.
+/// Compares passwords in constant time, so that timing reveals neither where they differ nor whether the user
+/// exists.
 fn is_password(expected: Option<&Secret>, password: &str) -> bool {
     let given = Sha256::digest(password);
     let known = Sha256::digest(expected.map_or("", |secret| &secret.0));

@@ -1,4 +1,4 @@
-//! SCRAM (RFC 5802, RFC 7677): the client proves that it knows the password, and does not send it.
+//! SCRAM (RFC 5802, RFC 7677): the client proves that it knows the password without sending it.
 
 mod credential;
 mod messages;

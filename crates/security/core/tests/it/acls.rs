@@ -1,4 +1,4 @@
-//! Compares the authorizer with a slow one that reads every ACL for every question.
+//! Compares the authorizer with a naive reference implementation that scans all ACLs for every check.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ const ALLOW: i8 = 3;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
-/// Asks one ACL after the other, with Kafka's rules as its documentation states them.
+/// Evaluates the ACLs one by one, following the rules in Kafka's documentation.
 fn decide_slowly(
     (acls, options): (&[Acl], &AuthorizerOptions),
     principal: &str,
@@ -107,8 +107,8 @@ proptest! {
             prop_assert_eq!(not_ready.decide(&principal, address, operation, resource).allowed, is_super);
             if expected {
                 let any = authorizer.allows_any(&principal, address, operation, kind);
-                // Permission to describe can follow from another operation, which `allows_any` does not
-                // follow.
+                // Describe permissions can be implied by other operations, which `allows_any` does not take
+                // into account.
                 let is_implied = matches!(operation, Operation::Describe | Operation::DescribeConfigs);
                 prop_assert!(any || is_implied || allows_without_acls, "{} {}", principal, operation);
             }

@@ -1,17 +1,18 @@
-//! Golden scripts for the authentication of a connection, and property tests with any bytes.
+//! Golden scripts for the authentication of a connection, and property tests with arbitrary input.
 //!
 //! The scripts are in `tests/golden/`. `UPDATE_GOLDENFILES=1` writes the actual output into them. Commands:
 //!
 //! - `listener MECHANISM[:REAUTH_MS]...`: enables mechanisms.
-//! - `user NAME PASSWORD`: adds a user of PLAIN, and SCRAM credentials for both mechanisms.
-//! - `node NAME PASSWORD`: sets the user as which nodes connect to each other. Use it before `listener`.
-//! - `joined`: the node gets the cluster's metadata.
-//! - `handshake MECHANISM [v=1]`, `token TEXT`: messages of the client. `|` stands for a zero byte.
-//! - `login MECHANISM NAME PASSWORD`: sends the tokens of our own client, without a handshake.
-//! - `delegate ID OWNER MS`: adds a delegation token, which lasts for this time. `token_login ID`: uses it
-//!   with SCRAM-SHA-256.
-//! - `bearer NAME SECONDS`: sends an unsigned OAuth token, which lasts for this time.
-//! - `again`: begins to authenticate again. `tick MS`: lets time pass.
+//! - `user NAME PASSWORD`: adds a PLAIN user, and SCRAM credentials for both mechanisms.
+//! - `node NAME PASSWORD`: sets the user that nodes use to connect to each other. Use it before `listener`.
+//! - `joined`: the node receives the cluster's metadata.
+//! - `handshake MECHANISM [v=1]`, `token TEXT`: messages from the client. `|` stands for a zero byte.
+//! - `login MECHANISM NAME PASSWORD`: runs the exchange with Ottla's own client, without a handshake.
+//! - `delegate ID OWNER MS`: adds a delegation token with this lifetime.
+//! - `token_login ID`: authenticates with a delegation token, using SCRAM-SHA-256.
+//! - `bearer NAME SECONDS`: sends an unsigned OAuth token with this lifetime.
+//! - `again`: starts re-authentication.
+//! - `tick MS`: advances the clock.
 
 use std::{collections::BTreeMap, error::Error, path::Path, sync::Arc};
 
@@ -48,7 +49,7 @@ struct Connection {
     image: Image,
     authentication: Authentication,
     token_credentials: TokenCredentials,
-    /// The problem of the last token.
+    /// Why the last OAuth token was rejected.
     problem: Option<TokenError>,
     now: i64,
     drawn: u8,
@@ -76,7 +77,7 @@ impl Connection {
         self.rules.mechanisms.push(SaslRules { mechanism, users, max_reauth_ms, bearer, kerberos: None });
     }
 
-    /// Returns the token and the lifetime in the answer.
+    /// Sends a token, and returns the server's response token and the session lifetime.
     fn token(&mut self, token: &[u8]) -> Result<(Vec<u8>, i64), Failure> {
         self.drawn += 1;
         let around = Surroundings {

@@ -1,4 +1,4 @@
-//! Signs handshakes with a private key on the curve P-521, which ring does not have.
+//! Signs handshakes with a private key on the curve P-521, which ring does not support.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use rustls::{
     sign::{Signer, SigningKey, public_key_to_spki},
 };
 
-/// Reads a key in the format PKCS #8. `None` if the key is not on this curve.
+/// Parses a PKCS #8 key. Returns `None` if it is not a P-521 key.
 pub(super) fn load(key: &[u8]) -> Option<Arc<dyn SigningKey>> {
     Some(Arc::new(P521Key(ecdsa::SigningKey::from_pkcs8_der(key).ok()?)))
 }

@@ -1,4 +1,4 @@
-//! Revocation on each way through the verifier. `tests/certificates/cases/create` makes the lists.
+//! Tests revocation on each code path of the verifier. `tests/certificates/cases/create` generates the lists.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ fn read(config: &TlsConfig, files: Files<'_>) -> Result<RevocationLists, String>
     trusting("cases/trusted.pem").read_lists(config, files).map_err(|error| error.to_string())
 }
 
-/// Returns the results for a prepared chain in the year 2050, as that of a client and as that of a node.
+/// Verifies a prepared chain in the year 2050, once as a client's chain and once as a node's.
 fn verify(name: &str, files: &[&str]) -> [Result<(), String>; 2] {
     let lists = Arc::new(read(&with_files(files), &read_file).expect("usable lists"));
     verify_at(&trusting("cases/trusted.pem"), &lists, &prepared_chain(name), "localhost", 2050)

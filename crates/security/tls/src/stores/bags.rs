@@ -1,7 +1,7 @@
 //! Finds the chain of each private key in a PKCS12 file, whose certificates have no order.
 //!
-//! The library links certificates only by their names. A renewed CA often keeps its name, so Java also
-//! compares the identifiers of their keys.
+//! The p12-keystore library links certificates only by name, which is ambiguous because a renewed CA often
+//! keeps its name. Like Java, this module therefore also compares key identifiers.
 
 use p12_keystore::{Certificate, Pkcs12Archive, PrivateKeyBag};
 use rustls::pki_types::CertificateDer;
@@ -30,7 +30,8 @@ fn chain_of<'a>(own: &'a Certificate, archive: &'a Pkcs12Archive) -> Vec<&'a Cer
         let unused = archive.certs.iter().filter(|bag| !bag.trusted && !chain.contains(&&bag.cert));
         let named = unused.map(|bag| &bag.cert).filter(|one| one.subject() == last.issuer());
         let wanted = issuer_key_id(last);
-        // The first certificate with the wanted key, or else the first one.
+        // Prefer the first certificate with the issuer's key identifier, and fall back to the first with its
+        // name.
         let Some(issuer) = named.min_by_key(|one| wanted.is_none() || key_id(one) != wanted) else { break };
         chain.push(issuer);
         last = issuer;

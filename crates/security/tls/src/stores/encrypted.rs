@@ -1,7 +1,7 @@
-//! Decrypts private keys in the format PKCS #8.
+//! Decrypts PKCS #8 private keys.
 //!
-//! The library pkcs8 knows only the current scheme (PBES2). Old versions of Java know only the older schemes,
-//! so many keys for Kafka have those.
+//! The pkcs8 library supports only the current encryption scheme (PBES2). This module adds the older schemes,
+//! which many Kafka keys use because old Java versions support nothing else.
 
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit, block_padding::Pkcs7};
 use des::{Des, TdesEde3};
@@ -20,8 +20,7 @@ use pkcs12::{
 use rc2::Rc2;
 use sha1::Sha1;
 
-/// Maximum number of hashes that turn a password into a key, in the older schemes. Keys that need more are
-/// not supported.
+/// Maximum iteration count for key derivation in the older schemes. Keys that need more are not supported.
 const MAX_ITERATIONS: i32 = 1_000_000;
 
 /// Size of a block of DES and RC2 in bytes.
@@ -34,7 +33,7 @@ const JCEKS_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42
 pub(super) enum Failure {
     Malformed,
     WrongPassword,
-    /// The scheme with this number, or one of its parameters, is not supported.
+    /// The scheme with this OID, or one of its parameters, is not supported.
     Unsupported(ObjectIdentifier),
 }
 
@@ -89,8 +88,8 @@ fn with_md5(data: &[u8], password: &str, parameters: &Pkcs12PbeParams) -> Option
     with_key::<Des>(data, &hash[..BLOCK], &hash[BLOCK..])
 }
 
-/// Decrypts with the scheme of JCEKS. Each half of the salt leads to one hash, and both are the key and the
-/// first block.
+/// Decrypts with the JCEKS scheme. Each half of the salt is used to derive one hash, and the two hashes
+/// together form the key and the IV.
 fn with_md5_twice(data: &[u8], password: &str, parameters: &Pkcs12PbeParams) -> Option<Vec<u8>> {
     let next = |last: &[u8]| Md5::new().chain_update(last).chain_update(password).finalize();
     let derive = |half| (1..parameters.iterations).fold(next(half), |hash, _| next(&hash));

@@ -1,5 +1,5 @@
-//! Java's old formats of key stores: JKS, and JCEKS with another encryption of keys. No maintained library
-//! reads them.
+//! Parses Java's legacy key store formats, JKS and JCEKS, which differ in how keys are encrypted. No
+//! maintained library reads them.
 
 use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};
@@ -18,8 +18,8 @@ const HASH: usize = 20;
 pub(super) struct JavaStore {
     pub(super) keys: Vec<KeyEntry>,
     pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// True if the entries are incomplete. A secret key is a serialized Java object, whose end only Java
-    /// finds.
+    /// True if parsing stopped at a secret key, so that entries may be missing. A secret key is a serialized
+    /// Java object, whose length cannot be determined without deserializing it.
     pub(super) has_secret_key: bool,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct KeyEntry {
 }
 
 impl JavaStore {
-    /// Reads a whole file. `None` if it is damaged.
+    /// Parses a whole file. Returns `None` if it is corrupt.
     pub(super) fn read(mut bytes: &[u8]) -> Option<Self> {
         let from = &mut bytes;
         let magic = take(from, 4)?;
@@ -63,12 +63,12 @@ impl JavaStore {
 }
 
 impl KeyEntry {
-    /// Returns the key in the format PKCS #8. `None` if the password is wrong.
+    /// Returns the key in PKCS #8 format, or `None` if the password is wrong.
     pub(super) fn decrypt(&self, password: &str) -> Option<Vec<u8>> {
         if self.is_jceks {
             return encrypted::decrypt(&self.encrypted, password).ok();
         }
-        // The key is in a sequence: the name of this algorithm, and a string of bytes.
+        // The key is wrapped in a DER sequence of an algorithm identifier and an octet string.
         let mut sequence = element(&mut &*self.encrypted, 0x30)?;
         element(&mut sequence, 0x30)?;
         let mut protected = element(&mut sequence, 0x04)?;

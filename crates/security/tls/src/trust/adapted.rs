@@ -1,11 +1,13 @@
-//! Copies of certificates without three things that Java accepts and webpki refuses (ADR 0028).
+//! Patches copies of certificates so that webpki accepts three things that Java accepts (ADR 0028):
 //!
-//! - `CA:TRUE` in a peer's own certificate. RFC 5280 asks for this flag in issuers, and permits it in others.
-//! - The flag `critical` of `certificatePolicies`. Kafka itself demands no policy, and Ottla checks none.
-//! - Name constraints on URIs and email addresses. `constraints.rs` checks them in the originals.
+//! - `CA:TRUE` in a peer's end-entity certificate. RFC 5280 requires this flag in issuers, and permits it in
+//!   other certificates.
+//! - A `certificatePolicies` extension marked `critical`. Kafka requires no policy, and Ottla checks none.
+//! - Name constraints on URIs and email addresses, which `constraints.rs` checks on the originals instead.
 //!
-//! A copy differs from its original in one byte for each of these. So webpki still makes all other checks.
-//! Signatures are verified against the original (`signatures.rs`).
+//! Each of these is hidden by changing a single byte in the copy, so webpki still performs all its other
+//! checks. Because the change invalidates the issuer's signature, `signatures.rs` verifies signatures against
+//! the original.
 
 use std::ops::Range;
 
@@ -18,28 +20,29 @@ use x509_cert::{
     ext::pkix::{BasicConstraints, CertificatePolicies, NameConstraints},
 };
 
-/// Tag of the extensions in the signed part of a certificate.
+/// DER tag of the extensions in the signed part of a certificate (`TBSCertificate`).
 const EXTENSIONS: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(3) };
 
 /// Tags of email addresses and URIs in name constraints.
 const HIDDEN_KINDS: [u8; 2] = [0x81, 0x86];
 
-/// Tag of X.400 addresses. webpki does not read such a constraint, and applies it only to names of this kind.
+/// Tag of X.400 addresses, which replaces a tag of [`HIDDEN_KINDS`] in the copy. webpki does not parse such a
+/// constraint, and applies it only to X.400 names.
 const X400_ADDRESS: u8 = 0xa3;
 
-/// A certificate, and its copy for webpki. The copy of a malformed certificate is unchanged.
+/// A certificate and its patched copy for webpki. A malformed certificate is copied unchanged.
 #[derive(Debug)]
 pub(super) struct Adapted<'a> {
     original: &'a [u8],
     pub(super) copy: CertificateDer<'static>,
-    /// True if the copy has lost `CA:TRUE`.
+    /// True if `CA:TRUE` was cleared in the copy.
     pub(super) hides_ca: bool,
-    /// Position of the signed part in both.
+    /// Byte range of the signed part, which is the same in the original and the copy.
     signed: Range<usize>,
 }
 
 impl<'a> Adapted<'a> {
-    /// Adapts a peer's own certificate.
+    /// Adapts a peer's end-entity certificate.
     pub(super) fn own(original: &'a [u8]) -> Self {
         Self::new(original, true)
     }
@@ -82,8 +85,8 @@ impl<'a> Adapted<'a> {
     }
 }
 
-/// True if two different certificates have the same signed part in their copies. The signature of one could
-/// then stand for the other one.
+/// True if the copies of two different certificates have the same signed part. The signature of one could
+/// then be accepted for the other.
 pub(super) fn has_twins(all: &[Adapted<'_>]) -> bool {
     all.iter().any(|one| {
         let copy = &one.copy[one.signed.clone()];
@@ -92,21 +95,21 @@ pub(super) fn has_twins(all: &[Adapted<'_>]) -> bool {
     })
 }
 
-/// Returns the first element of a certificate, with its tag and length.
+/// Returns the signed part (`TBSCertificate`) of a certificate, including its tag and length.
 fn signed_part(certificate: &[u8]) -> Option<&[u8]> {
     let parts = AnyRef::from_der(certificate).ok()?.value();
     let (_, rest) = AnyRef::from_der_partial(parts).ok()?;
     Some(&parts[..parts.len() - rest.len()])
 }
 
-/// Returns the fields of each extension: its number, the flag `critical` if it is set, and its value.
+/// Returns the fields of each extension: its OID, the `critical` flag if it is set, and its value.
 fn extensions(signed: &[u8]) -> Option<Vec<Vec<AnyRef<'_>>>> {
     let last = Vec::<AnyRef<'_>>::from_der(signed).ok()?.pop().filter(|last| last.tag() == EXTENSIONS)?;
     Vec::from_der(last.value()).ok()
 }
 
-/// Returns the byte of the flag `critical`, if the extension is `certificatePolicies`. As in Java, critical
-/// policies must not have qualifiers, because those are conditions for people to read.
+/// Returns the byte of the `critical` flag, if the extension is `certificatePolicies`. As in Java, critical
+/// policies must not have qualifiers, because those are conditions that a person would have to read.
 fn critical_policies<'a>(extension: &[AnyRef<'a>]) -> Option<&'a [u8]> {
     let [number, critical, value] = extension else { return None };
     let policies = decode::<CertificatePolicies>(number, value)?;

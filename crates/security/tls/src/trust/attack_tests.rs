@@ -1,5 +1,5 @@
-//! Chains that rustls alone refuses, and forgeries of them. `tests/certificates/chains/create` shows their
-//! extensions.
+//! Tests of chains that plain rustls refuses, and of forgeries of them. The script
+//! `tests/certificates/chains/create` shows their extensions.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl Case {
         }
     }
 
-    /// Returns the results as the chain of a client and as that of a node.
+    /// Verifies the chain twice: as a client's chain, and as a node's.
     fn verify(&self) -> [Result<(), String>; 2] {
         let chain: Vec<_> = [&self.own].into_iter().chain(&self.others).cloned().collect();
         verify_at(&self.trust, &Arc::default(), &chain, self.host, self.year)
@@ -61,15 +61,15 @@ impl Case {
     }
 }
 
-/// Returns a copy with another last byte, which belongs to the signature.
+/// Returns a copy with a bit flipped in the last byte, which belongs to the signature.
 fn with_wrong_signature(certificate: &[u8]) -> CertificateDer<'static> {
     let mut copy = certificate.to_vec();
     *copy.last_mut().expect("a signature") ^= 1;
     copy.into()
 }
 
-/// Checks `shown` with the key of a self-signed certificate, without the rule for certificates in the trust
-/// store.
+/// Verifies `shown` against a self-signed root, bypassing the special rule for certificates that are
+/// themselves in the trust store.
 fn verify_with(root: &CertificateDer<'_>, shown: &CertificateDer<'_>, owner: Owner) -> Result<(), String> {
     let trust = Trust::new(vec![root.clone().into_owned()], provider().signature_verification_algorithms);
     let shown = Chain { owner, own: shown, others: &[], now: in_year(2050) };
@@ -91,7 +91,7 @@ fn refuses_chain_when_a_signature_is_wrong() {
     }
 }
 
-/// The true certificate is among the others, so its signature is at hand.
+/// The genuine certificate is also in the chain, so its valid signature is available to the verifier.
 #[test]
 fn refuses_chain_when_the_peer_has_changed_a_flag() {
     for family in ["ca-flag", "policy"] {
@@ -195,7 +195,7 @@ fn gives_up_when_a_chain_needs_many_slow_signatures() {
         let others = [vec![with_wrong_signature(&issuer); count], vec![issuer]].concat();
         Case { others, ..Case::new(family, "good") }
     };
-    // The true chain has two signatures.
+    // The genuine chain needs two signature checks.
     assert_eq!(after_forgeries("sha512", MAX_SLOW_SIGNATURES - 2).verify(), [Ok(()), Ok(())]);
     after_forgeries("sha512", MAX_SLOW_SIGNATURES - 1).assert_refused("too many checks");
     assert_eq!(after_forgeries("policy", MAX_SLOW_SIGNATURES - 1).verify(), [Ok(()), Ok(())]);
@@ -214,7 +214,7 @@ fn refuses_a_chain_when_it_has_too_many_certificates() {
 
 #[test]
 fn gives_up_when_many_cas_have_the_same_name() {
-    // Each copy of a root has another key, and could be the issuer of every other copy.
+    // Each copy of the root has a different key, and is a candidate issuer of every other copy.
     let root = read("sha512-ca").remove(0);
     let key = crate::signed::PublicKey::of(&root).expect("a key").bits;
     let at = root.windows(key.len()).position(|bytes| bytes == &key[..]).expect("the key") + key.len() - 1;

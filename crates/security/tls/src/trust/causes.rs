@@ -1,4 +1,4 @@
-//! Names the cause of a refusal, with its remedy. Nothing here accepts a certificate.
+//! Explains why a certificate was refused, and how to fix it. Nothing here affects whether it is accepted.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,7 +12,7 @@ use crate::certificate::{distinguished_name, is_ca, parse};
 pub(super) const MAY_NOT_SIGN: &str = "an issuer in its chain may not sign certificates. Issuers need CA:TRUE, and \
                                        keyCertSign if they have a key usage";
 
-/// Subjects of certificates by their text without case and spaces. The flag is true for CAs.
+/// Certificate subjects, keyed by their text in lower case and without spaces. The flag is true for CAs.
 pub(super) type Subjects = HashMap<String, (Name, bool)>;
 
 /// Returns an error with this cause.
@@ -20,7 +20,8 @@ pub(crate) fn refusal(why: &str) -> Error {
     CertificateError::Other(OtherError(Box::<dyn std::error::Error + Send + Sync>::from(why).into())).into()
 }
 
-/// Returns the error for the log. Its kind also chooses the alert that the other side receives.
+/// Turns a webpki error into the error that is logged. Its kind also determines the TLS alert that the peer
+/// receives.
 pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) -> Error {
     use webpki::Error as E;
     refusal(match error {
@@ -38,7 +39,8 @@ pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) ->
         E::CertNotValidYet { time, not_before } => {
             return CertificateError::NotValidYetContext { time, not_before }.into();
         }
-        // webpki also tries the other CA of that name, and the wrong signature then hides other errors.
+        // webpki also tries the other CA of the same name, and the resulting signature error hides the real
+        // one.
         E::InvalidSignatureForPublicKey
             if chain.others.iter().any(|one| is_self_issued(one) && !trust.has(one)) =>
         {
@@ -72,7 +74,8 @@ pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) ->
     })
 }
 
-/// Returns the cause if the unknown issuer of a chain has nearly or exactly the name of a known certificate.
+/// Explains an unknown issuer whose name matches, exactly or nearly, a certificate in the trust store or in
+/// the chain.
 fn similar_issuer(chain: &Chain<'_>, trust: &Trust) -> Option<&'static str> {
     let trusted = trust.subjects.get_or_init(|| subjects(&trust.certificates));
     let sent = subjects(chain.others);

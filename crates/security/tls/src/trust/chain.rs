@@ -1,6 +1,7 @@
-//! Lets webpki find the path from a certificate to a trusted CA.
+//! Uses webpki to build and validate the path from a certificate to a trusted CA.
 //!
-//! rustls' own functions ignore the key usage of issuers, and cannot be told which purposes Java accepts.
+//! webpki is called directly because rustls' verification functions ignore the key usage of issuers, and
+//! cannot be configured to accept the same extended key usages as Java.
 
 use std::{cell::Cell, ptr};
 
@@ -39,10 +40,10 @@ impl ExtendedKeyUsageValidator for &Search<'_> {
         }
         let purposes = purposes.collect::<Result<Vec<_>, _>>()?;
         match self.chain.owner {
-            // Java checks only the client's own certificate. `verify` does that.
+            // Java checks the usage only of the client's end-entity certificate, which `verify` does.
             Owner::Client => Ok(()),
-            // Servers are often checked with the system's CAs. Those rely on this limit for their
-            // intermediates.
+            // Servers are often verified against the system's CAs, which rely on extended key usages to
+            // restrict their intermediates.
             Owner::Server if purposes.is_empty() || purposes.iter().any(|one| FOR_SERVERS.contains(one)) => {
                 Ok(())
             }
@@ -56,8 +57,8 @@ impl ExtendedKeyUsageValidator for &Search<'_> {
     }
 }
 
-/// Checks that a peer's certificate is valid, fits its owner, and leads to a trusted CA. Returns the
-/// constraints of its CAs.
+/// Checks that a peer's certificate is valid, may be used in the peer's role (client or server), and chains
+/// to a trusted CA. Returns the name constraints of the CAs on the path.
 pub(super) fn verify(
     chain: &Chain<'_>,
     trust: &Trust,
@@ -76,7 +77,7 @@ pub(super) fn verify(
     Ok(constraints)
 }
 
-/// The search for the path of one chain.
+/// The state of path building for one chain.
 struct Search<'a> {
     chain: &'a Chain<'a>,
     trust: &'a Trust,
@@ -85,10 +86,10 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Searches again with adapted copies, if the chain has something that only Java accepts.
+    /// Searches again with adapted copies, if the chain contains something that only Java accepts.
     ///
-    /// The kind of the first refusal does not tell that. webpki reports only one error of all paths that it
-    /// tried.
+    /// This is tried after any error, because webpki reports only one error for all the paths that it tried,
+    /// so the error does not show whether adapting would help.
     fn run_adapted(&self, refused: Error) -> Result<Constraints, Error> {
         let Self { chain, trust, .. } = *self;
         let issuers = chain.others.iter().map(|other| Adapted::issuer(other));
@@ -109,8 +110,8 @@ impl Search<'_> {
         Ok(constraints)
     }
 
-    /// Lets webpki find and check a path. `own` and `others` are the certificates of the chain, or their
-    /// `copies`.
+    /// Lets webpki find and validate a path. `own` and `others` are the certificates of the chain, or their
+    /// adapted copies if `copies` is set.
     fn run(
         &self,
         own: &CertificateDer<'_>,
@@ -124,8 +125,8 @@ impl Search<'_> {
             trust.algorithms.all.iter().map(|one| Limited { algorithm: *one, budget, copies }).collect();
         let algorithms: Vec<_> =
             limited.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
-        // webpki's errors have no room for our causes. So this keeps the result for the last path that it
-        // offered.
+        // A webpki error cannot carry our explanations, so keep the result for the last path that webpki
+        // proposed.
         let last = Cell::new(None);
         let accept = |path: &VerifiedPath<'_>| {
             let result = self.check(path, others);
@@ -147,7 +148,8 @@ impl Search<'_> {
         }
     }
 
-    /// Makes the checks that webpki lacks, on the original certificates of a path. webpki has got `others`.
+    /// Performs the checks that webpki lacks, on the original certificates of a path. `others` are the
+    /// intermediates as they were passed to webpki.
     fn check(&self, path: &VerifiedPath<'_>, others: &[CertificateDer<'_>]) -> Result<Constraints, Error> {
         let Self { chain, trust, lists, .. } = *self;
         let own: &[u8] = chain.own;

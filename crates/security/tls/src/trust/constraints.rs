@@ -1,7 +1,7 @@
-//! Checks the names that webpki does not check against name constraints (RFC 5280, section 4.2.1.10).
+//! Applies name constraints (RFC 5280, section 4.2.1.10) to the names that webpki does not check.
 //!
-//! webpki checks hosts and IP addresses among the alternative names. This module adds URIs and email
-//! addresses. As in Java, it also checks the peer's subject where alternative names are missing.
+//! webpki checks the DNS names and IP addresses among the subject alternative names. This module adds URIs
+//! and email addresses. Like Java, it also checks the peer's subject if alternative names are missing.
 
 use core::net::IpAddr;
 
@@ -22,14 +22,15 @@ const MAX_NAMES: usize = 100;
 pub(super) struct Constraints(Vec<NameConstraints>);
 
 impl Constraints {
-    /// Checks the names on a path. It begins with the peer's certificate, and ends with a trusted one.
+    /// Checks the names on a path, which begins with the peer's certificate and ends with a trusted one.
     pub(super) fn check(path: &[&[u8]]) -> Result<Self, Error> {
         let mut all = Vec::new();
         for (position, issuer) in path.iter().enumerate().skip(1) {
             let issuer = parse(issuer)?;
             let found = issuer.tbs_certificate().get_extension::<NameConstraints>();
             let Some((_, constraints)) = found.map_err(|_| CertificateError::BadEncoding)? else { continue };
-            // Java ignores the constraints of a trusted certificate. So its clients can have any subject.
+            // Java ignores the constraints of a trusted certificate, so the clients under it may have any
+            // subject.
             let mut names = names_of(path[0], position + 1 < path.len())?;
             for below in &path[1..position] {
                 names.extend(names_of(below, false)?);
@@ -43,7 +44,7 @@ impl Constraints {
         Ok(Self(all))
     }
 
-    /// Checks the host of a node that has it only in the common name.
+    /// Checks a node's host name that appears only in the common name of its certificate.
     pub(super) fn check_host(&self, host: &str) -> Result<(), Error> {
         let name = Name::Host(host.trim_end_matches('.').to_owned());
         self.0.iter().try_for_each(|constraints| name.check(constraints))
@@ -60,7 +61,8 @@ enum Name {
 }
 
 impl Name {
-    /// Checks that no subtree excludes this name. If subtrees of its kind are permitted, it must be in one.
+    /// Checks that this name is in no excluded subtree and, if there are permitted subtrees for its kind of
+    /// name, that it is in one of them.
     fn check(&self, constraints: &NameConstraints) -> Result<(), Error> {
         let results = |subtrees: Option<&[GeneralSubtree]>, if_unclear: bool| -> Vec<bool> {
             subtrees
@@ -110,7 +112,8 @@ impl Name {
     }
 }
 
-/// Returns the URIs and email addresses of a certificate, and perhaps the names in its subject.
+/// Returns the URIs and email addresses of a certificate and, if `with_subject` is set, the names in its
+/// subject.
 fn names_of(certificate: &[u8], with_subject: bool) -> Result<Vec<Name>, Error> {
     let certificate = parse(certificate)?;
     let certificate = certificate.tbs_certificate();
@@ -134,11 +137,12 @@ fn names_of(certificate: &[u8], with_subject: bool) -> Result<Vec<Name>, Error> 
     Ok(names)
 }
 
-/// Returns a common name that looks like a host or an IP address, unless an alternative name has that kind.
+/// Returns the common name as a host or an IP address if it looks like one, unless the certificate has an
+/// alternative name of that kind.
 fn substitute(name: String, alternatives: &[GeneralName]) -> Option<Name> {
     let has_hosts = alternatives.iter().any(|one| matches!(one, GeneralName::DnsName(_)));
     let has_addresses = alternatives.iter().any(|one| matches!(one, GeneralName::IpAddress(_)));
-    // Java takes numbers such as 1234 for addresses.
+    // Java treats numbers such as 1234 as IP addresses.
     let is_number = name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     match name.parse::<IpAddr>() {
         Ok(IpAddr::V4(address)) if !has_addresses => Some(Name::Address(address.octets().to_vec())),
@@ -158,7 +162,7 @@ fn without_user(address: &str) -> &str {
     address.rsplit_once('@').map_or(address, |(_, host)| host)
 }
 
-/// True if each label has only letters, digits and hyphens, and begins with no hyphen.
+/// True if each label contains only letters, digits and hyphens, and does not begin with a hyphen.
 fn is_host(name: &str) -> bool {
     name.split('.').all(|label| {
         label.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -166,8 +170,8 @@ fn is_host(name: &str) -> bool {
     })
 }
 
-/// True if `base` is the host itself, or a domain such as `.example.com` above the host. An empty one has all
-/// hosts.
+/// True if `base` is the host itself, or a parent domain such as `.example.com`. An empty `base` matches
+/// every host.
 fn is_on(host: &str, base: &str) -> bool {
     if base.is_empty() || base.starts_with('.') {
         has_end(host, base)

@@ -50,7 +50,8 @@ pub(super) fn verify_tls13(
     )
 }
 
-/// Returns the key of a certificate that webpki does not read: it has an old version, or a critical policy.
+/// Returns the public key of a certificate that webpki cannot parse, because of an old X.509 version or a
+/// critical policy. Returns `None` if webpki can parse it.
 fn unreachable_key(certificate: &CertificateDer<'_>) -> Option<PublicKey> {
     EndEntityCert::try_from(certificate).err().and_then(|_| PublicKey::of(certificate))
 }

@@ -1,4 +1,5 @@
-//! Verifies the signatures of one chain for webpki: within limits, and against the original certificates.
+//! Verifies the signatures of one chain on behalf of webpki. It limits the work that a peer's chain can
+//! cause, and checks signatures against the original certificates when webpki was given adapted copies.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -7,16 +8,16 @@ use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerifica
 use super::adapted::Adapted;
 use crate::algorithms;
 
-/// Maximum number of signatures that are verified for one chain. Further ones count as wrong. webpki has the
-/// same limit, but for each of the two searches.
+/// Maximum number of signatures verified for one chain; any further ones are treated as invalid. webpki has
+/// the same limit, but applies it to each of the two searches separately.
 const MAX_SIGNATURES: usize = 100;
 
-/// Maximum number of signatures that slow algorithms verify for one chain. Further ones count as wrong. The
-/// longest path has 7 signatures.
+/// Maximum number of signatures verified with slow algorithms for one chain; any further ones are treated as
+/// invalid. The longest possible path has 7 signatures.
 pub(super) const MAX_SLOW_SIGNATURES: usize = 9;
 
-/// Maximum number of steps in the search for a path. Further ones fail. A few CAs with one name would
-/// otherwise give thousands of paths.
+/// Maximum number of path building steps. Without this limit, a few CAs with the same name would produce
+/// thousands of candidate paths.
 const MAX_STEPS: usize = 100;
 
 /// Counts the work of webpki for one chain.
@@ -35,7 +36,7 @@ impl Budget {
             || self.steps.load(Relaxed) > MAX_STEPS
     }
 
-    /// Counts a step of the search. False if the search must not go on.
+    /// Counts a step of the search. Returns false if the search must stop.
     pub(super) fn step(&self) -> bool {
         self.steps.fetch_add(1, Relaxed);
         !self.is_exhausted()
@@ -47,7 +48,7 @@ impl Budget {
 pub(super) struct Limited<'a> {
     pub(super) algorithm: &'a dyn SignatureVerificationAlgorithm,
     pub(super) budget: &'a Budget,
-    /// The copies that webpki has got in place of the certificates. `None` if it has got the certificates.
+    /// The adapted copies that webpki was given, or `None` if it was given the originals.
     pub(super) copies: Option<&'a [Adapted<'a>]>,
 }
 

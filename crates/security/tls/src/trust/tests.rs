@@ -7,14 +7,14 @@ use rustls::pki_types::ServerName;
 
 use crate::tests::*;
 
-/// Returns the results for a chain in the year 2050, as that of a client and as that of a node.
+/// Verifies a chain in the year 2050, both as a client's chain and as a node's.
 fn verify(name: &str, trusted: &str) -> [Result<(), String>; 2] {
     let settings = trusting(&format!("unusual/{trusted}.pem"));
     let chain = certificates(&format!("unusual/{name}.pem"));
     verify_at(&settings, &Arc::default(), &chain, "localhost", 2050)
 }
 
-/// compat-tests shows the same chains to Kafka.
+/// compat-tests presents the same chains to Kafka.
 #[test]
 fn decides_each_prepared_chain_and_names_the_cause() {
     let settings = trusting("cases/trusted.pem");

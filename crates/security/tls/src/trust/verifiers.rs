@@ -18,15 +18,15 @@ use rustls::{
 use super::{Chain, Owner, Trust, adapted::Adapted, constraints::Constraints, handshake};
 use crate::{CertificateNames, RevocationLists, SettingsError};
 
-/// The checks for certificates of clients.
+/// Verifies client certificates.
 #[derive(Debug)]
 pub(crate) struct Clients {
     trust: Arc<Trust>,
     lists: Arc<RevocationLists>,
     /// True if clients without a certificate are refused.
     required: bool,
-    /// Names of all trusted certificates. Java's clients send a certificate only if its name or issuer is
-    /// here.
+    /// Subjects of all trusted certificates. A Java client sends its certificate only if the subject or
+    /// issuer is in this list.
     subjects: Vec<DistinguishedName>,
 }
 
@@ -87,13 +87,14 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-/// The checks for certificates of other nodes, or of identity providers.
+/// Verifies the server certificates of other nodes, or of identity providers.
 #[derive(Debug)]
 pub(crate) struct Servers {
     trust: Arc<Trust>,
     lists: Arc<RevocationLists>,
     checks_host_names: bool,
-    /// The CAs for rustls' own checks. These replace Java's rules, unless the certificate itself is trusted.
+    /// If set, certificates are verified against these CAs by rustls' rules instead of Java's, unless the
+    /// certificate itself is in the trust store.
     strict: Option<RootCertStore>,
 }
 
@@ -171,7 +172,7 @@ fn store_of(certificates: &[CertificateDer<'static>]) -> RootCertStore {
     store
 }
 
-/// Checks that an alternative name of the certificate has the host. As in Java, the common name may stand in.
+/// Checks that a subject alternative name matches the host. As in Java, the common name is the fallback.
 fn verify_host(
     certificate: &CertificateDer<'_>,
     host: &ServerName<'_>,
@@ -179,7 +180,8 @@ fn verify_host(
 ) -> Result<(), Error> {
     let verify =
         |one: &CertificateDer<'_>| Some(verify_server_name(&ParsedCertificate::try_from(one).ok()?, host));
-    // webpki reads a certificate with a critical policy only as a copy, and one of an old version not at all.
+    // webpki can parse a certificate with a critical policy only as an adapted copy, and cannot parse an old
+    // X.509 version at all.
     let error = match verify(certificate).or_else(|| verify(&Adapted::own(certificate).copy)) {
         Some(Ok(())) => return Ok(()),
         Some(Err(error)) => error,
@@ -199,7 +201,7 @@ fn has_common_name(certificate: &[u8], host: &str) -> bool {
     let names = CertificateNames::read(certificate).filter(|names| !names.has_hosts);
     let Some(name) = names.and_then(|names| names.common_name) else { return false };
     match name.strip_prefix("*.") {
-        // A wildcard stands for one label.
+        // A wildcard matches exactly one label.
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
         None => name.eq_ignore_ascii_case(host),
     }

@@ -1,11 +1,12 @@
-//! The log directories during a restore. A kill or a power cut may come at any moment.
+//! Writes the log directories of a restore so that a kill or a power failure at any moment cannot leave a
+//! partial node that looks complete.
 //!
-//! Each directory gets a marker file first, and loses it last. A broker refuses to start while one exists.
-//! The node is written into a *stage*, a directory below each log directory. Its files then move up, with
-//! `meta.properties` last.
+//! The first step creates a marker file in each directory, and the last step removes it. A broker refuses to
+//! start while a marker exists. In between, the node is written into a *stage*, a subdirectory of each log
+//! directory, and its files are then moved up, with `meta.properties` last.
 //!
-//! The marker of the metadata directory is the last one to go. It has the ids of all directories, so a second
-//! run also recognizes those that have lost their markers.
+//! The marker of the metadata directory is removed after all others. It lists the ids of all directories, so
+//! that a second run also recognizes those whose markers are already gone.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -33,8 +34,8 @@ pub(crate) fn check_finished(dirs: &[String]) -> Result<(), String> {
     }
 }
 
-/// Refuses directories that are in use, or have anything but an unfinished restore. Changes nothing. The
-/// first directory is that of the metadata.
+/// Fails if a directory is in use, or contains anything other than an unfinished restore. Changes nothing.
+/// The first of `dirs` is the metadata directory.
 pub(super) fn check(dirs: &[String]) -> Result<(), String> {
     for dir in dirs.iter().map(Path::new).filter(|dir| dir.join(LOCK).exists()) {
         lock(dir)?;
@@ -69,7 +70,8 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    /// Takes the directories, and removes the files of an unfinished restore. `ids` are their new ids.
+    /// Locks and marks the directories, and removes the files of an unfinished restore. `ids` are their new
+    /// ids.
     pub(super) fn new(paths: &[String], ids: &[Uuid]) -> Result<Self, String> {
         let dirs: Vec<PathBuf> = paths.iter().map(|path| crate::log_dirs::absolute(path)).collect();
         let mut locks = Vec::new();
@@ -79,18 +81,21 @@ impl Claim {
         }
         check_contents(paths)?;
         let text: String = ids.iter().map(|id| show_id(*id) + "\n").collect();
-        // The old list of ids is needed until all other directories have markers.
+        // Mark the metadata directory last, because the list of ids in its old marker is needed until all
+        // other directories have markers.
         for dir in dirs.iter().rev() {
             let marker = dir.join(MARKER);
             let written = File::create(&marker).and_then(|mut file| file.write_all(text.as_bytes()));
             written.map_err(failed("write", &marker))?;
             sync(&marker)?;
             sync(dir)?;
-            // The directory may be new. If its parent is not readable, this process has not created it.
+            // Sync the parent, because the directory may be new. Errors are ignored: if the parent is not
+            // readable, this process did not create the directory.
             drop(dir.parent().map(sync));
         }
         for dir in &dirs {
-            // The identity goes first, so that no program takes the rest for a whole node.
+            // Remove `meta.properties` first, so that no program mistakes the remaining files for a complete
+            // node.
             for old in contents(dir)?.iter().rev() {
                 let removed = if old.is_dir() { fs::remove_dir_all(old) } else { fs::remove_file(old) };
                 removed.map_err(failed("remove", old))?;
@@ -99,12 +104,13 @@ impl Claim {
         Ok(Self { dirs, _locks: locks })
     }
 
-    /// Returns the places into which the node must be written, in the order of the directories.
+    /// Returns the staging directories into which the node must be written, in the order of the log
+    /// directories.
     pub(super) fn stages(&self) -> Vec<String> {
         self.dirs.iter().map(|dir| dir.join(STAGE).to_string_lossy().into_owned()).collect()
     }
 
-    /// Moves the stages' files to their places, and removes the markers. No file of a stage may be open.
+    /// Moves the staged files into place and removes the markers. No staged file may be open.
     pub(super) fn finish(self) -> Result<(), String> {
         for dir in self.dirs.iter().rev() {
             let stage = dir.join(STAGE);
@@ -125,7 +131,7 @@ impl Claim {
     }
 }
 
-/// Returns the entries of a directory that belong to a node, with its identity last.
+/// Returns the entries of a directory that belong to a node, with `meta.properties` last.
 fn contents(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed("list", dir))? {
@@ -193,7 +199,7 @@ mod tests {
         drop(first);
         assert!(check_finished(&dirs).is_err() && read_one(&dirs[0]) == Ok(None));
 
-        // The kill comes before the last step: only the metadata directory has its marker.
+        // Simulate a kill just before the last step, when only the metadata directory still has its marker.
         staged(&dirs, "second").finish().expect("finishes");
         fs::write(Path::new(&dirs[0]).join(MARKER), show_id(IDS[1])).expect("writes");
         assert!(check_finished(&dirs).is_err());

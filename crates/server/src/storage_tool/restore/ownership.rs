@@ -1,4 +1,4 @@
-//! Takes the bucket from the lost cluster (docs/adr/0039).
+//! Takes over the ownership of the bucket from the lost cluster (docs/adr/0039).
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tokio::runtime::Runtime;
 
 use crate::cli::RestoreArgs;
 
-/// Refuses a live owner, reads the plan, and claims the bucket for the new `incarnation`. A plan that is
-/// refused fences no cluster.
+/// Checks that the old owner is not running, reads the plan, and claims the bucket for the new `incarnation`.
+/// The claim comes last, so that a rejected plan does not fence the old cluster.
 pub(super) fn take(
     runtime: &Runtime,
     bucket: &Bucket,
@@ -34,7 +34,8 @@ pub(super) fn take(
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
     let identity = Identity { cluster_id: plan.cluster_id().to_owned(), incarnation };
     runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(args.from)))?;
-    // A broker finishes no copy without a recent heartbeat. So the plan is complete unless one has returned.
+    // A broker finishes no upload without a recent heartbeat, so the plan is still complete unless an old
+    // broker has come back in the meantime.
     if runtime.block_on(takeover.live_broker(bucket))?.is_none() {
         return Ok(plan);
     }

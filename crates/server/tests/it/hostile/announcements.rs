@@ -1,4 +1,4 @@
-//! Lengths and counts without the announced content.
+//! Requests that declare a length or count, but do not send the corresponding content.
 
 use std::io::Write;
 
@@ -16,8 +16,8 @@ const ANNOUNCED: i32 = 100 << 20;
 /// Lowest possible `queued.max.request.bytes`: one request of `socket.request.max.bytes`.
 const QUEUED: u64 = 100 * MIB;
 /// Maximum memory of all requests together, in bytes. Their buffers can be a quarter larger than the
-/// requests. The rest is for reusable buffers (48 MiB), the cached ends of the logs (32 MiB), the allocator,
-/// and some thousand connections.
+/// requests. The rest is for reusable buffers (48 MiB), the tail cache of the logs (32 MiB), the allocator,
+/// and a few thousand connections.
 const MOST: u64 = QUEUED * 5 / 4 + 48 * MIB + 32 * MIB + 48 * MIB;
 
 /// Returns a frame with this key, version and body, without a client id.

@@ -55,7 +55,7 @@ fn varint(value: u64, out: &mut Vec<u8>) {
     out.push(rest as u8);
 }
 
-/// Searches for a timestamp, so the node has to read the records in the batches.
+/// Searches for a timestamp, which forces the node to read the records inside the batches.
 fn search(client: &mut Client, timestamp: i64) -> i16 {
     let partition = ListOffsetsPartition::default().with_timestamp(timestamp).with_current_leader_epoch(-1);
     let topic = ListOffsetsTopic::default().with_name(topic_name("bombs")).with_partitions(vec![partition]);
@@ -142,8 +142,8 @@ fn allocates_nothing_for_announced_gigabytes() {
     let before = node.resident();
     let xerial = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec();
     let payloads: [(Codec, Vec<u8>); 8] = [
-        // Raw Snappy with an announced length of 4 GiB, and the same in the framing of Java. A block of that
-        // length.
+        // Snappy: raw data with a declared length of 4 GiB, the same in Java's (xerial) framing, and a huge
+        // block.
         (Codec::Snappy, b"\xff\xff\xff\xff\x0f\0a".to_vec()),
         (Codec::Snappy, [&xerial[..], b"\0\0\0\x07\xff\xff\xff\xff\x0f\0a"].concat()),
         (Codec::Snappy, [&xerial[..], b"\x7f\xff\xff\xff\0"].concat()),

@@ -1,5 +1,5 @@
-//! Malicious requests. The process must go on and serve an ordinary client meanwhile. Its memory must stay
-//! within a small multiple of the sent bytes.
+//! Malicious requests. The process must keep running and serve an ordinary client meanwhile, and its memory
+//! must stay within a small multiple of the bytes sent.
 
 mod announcements;
 mod bombs;

@@ -30,7 +30,7 @@ use crate::support::{
     },
 };
 
-/// Number of changed requests that are sent on one connection before an answer is read.
+/// Number of mutated requests that are sent on one connection before a response is read.
 const AT_ONCE: usize = 24;
 /// First possible position of a request's body: after length, key, version and correlation id.
 const HEAD: usize = 12;
@@ -153,14 +153,14 @@ fn truncations(frame: &[u8]) -> impl Iterator<Item = Vec<u8>> + '_ {
     })
 }
 
-/// Returns the distance between the single-byte changes that are sent. The number is prime, so that over all
-/// requests each position and each kind of change occurs.
+/// Returns the step with which the single-byte mutations are sampled. It is prime, so that every position and
+/// every kind of mutation occurs across all requests.
 fn stride() -> usize {
     sized(2003, 101)
 }
 
-/// Returns copies of the frame with one changed byte, for one in [`stride`] of all changes. `at` counts over
-/// all frames.
+/// Returns copies of the frame with one mutated byte, sampling one in [`stride`] of all possible mutations.
+/// `at` carries the sampling position from one frame to the next.
 fn changes<'a>(frame: &'a [u8], at: &'a mut usize) -> impl Iterator<Item = Vec<u8>> + 'a {
     let end = (frame.len() - HEAD) * 255;
     let stride = stride();
@@ -176,9 +176,9 @@ fn changes<'a>(frame: &'a [u8], at: &'a mut usize) -> impl Iterator<Item = Vec<u
     })
 }
 
-/// Sends all frames, many on one connection. After the first frame without an answer, continues with the next
-/// one on a new connection. By then, the node has served that frame or closed the connection. Some requests
-/// wait for something, and some have no answer.
+/// Sends all frames, many per connection. Some requests block and some have no response, so after the first
+/// frame without a response, this continues with the next frame on a new connection. By then, the node has
+/// served that frame or closed the connection.
 fn send_all(address: SocketAddr, mut frames: &mut [Vec<u8>]) {
     while !frames.is_empty() {
         let some = frames.len().min(AT_ONCE);
@@ -255,7 +255,8 @@ fn survives_truncated_requests() {
     let requests = [of_shapes(node.address), sensible(id)].concat();
     node.reset_peak();
     let before = node.resident();
-    // The short run cuts each request at every eighth length. Neighbours begin at different lengths.
+    // The short run truncates each request at every eighth length. Consecutive requests start at different
+    // lengths.
     let step = sized(8, 1);
     let sent = sweep(node.address, &requests, |requests| {
         let numbered = requests.iter().enumerate();
@@ -280,8 +281,8 @@ fn survives_requests_with_a_changed_byte() {
     eprintln!("{} requests, {sent} changes", requests.len());
 }
 
-/// Returns private requests between controllers: from a possible member, to another node, and without a
-/// sender.
+/// Returns Ottla's private Raft requests between controllers: from a possible member, to another node, and
+/// without a sender.
 fn of_raft() -> Vec<Vec<u8>> {
     let mut all = Sensible::default();
     for from in [1, 2, 7] {

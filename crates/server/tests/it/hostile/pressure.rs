@@ -1,4 +1,4 @@
-//! Clients that do not read their answers, or disconnect after a request.
+//! Clients that do not read their responses, or disconnect after a request.
 
 use ottla_codec::messages::ProduceRequest;
 use ottla_records::Producer;
@@ -16,7 +16,7 @@ fn holds_no_memory_for_clients_that_do_not_read() {
     let mut client = node.connect();
     create_topic(&mut client, "much", 1, &[]);
     create_topic(&mut client, "plain", 1, &[]);
-    // More bytes than the cache in memory holds. So Fetch reads both files and memory.
+    // Write more than the in-memory cache holds, so that Fetch reads from both files and memory.
     for _ in 0..64 {
         let answer = produce(&mut client, "much", 0, batch([&vec![7; 1_000_000][..]], Producer::NONE));
         assert_eq!(answer.error_code, 0);
@@ -40,10 +40,10 @@ fn holds_no_memory_for_clients_that_do_not_read() {
     }
     assert_eq!(read_all(&mut client, "plain", 0).len(), 20);
     let grown = node.peak().saturating_sub(before);
-    // The clients have requested 200 × 40 × 50 MB. The waiting answers are ranges of files, and slices of the
-    // shared cache.
+    // The clients have requested 200 × 40 × 50 MB, but the pending responses are only file ranges and slices
+    // of the shared cache.
     assert!(grown < 128 * MIB, "{} MiB more", grown / MIB);
-    // One client reads after all and gets every answer.
+    // One client finally reads, and gets every response.
     let mut greedy = greedy;
     let mut reader = greedy.pop().expect("there are 200");
     for _ in 0..40 {
@@ -88,7 +88,7 @@ fn answers_pipelined_requests_in_order() {
     let mut client = node.connect();
     create_topic(&mut client, "plain", 1, &[]);
     let mut pipeline = node.connect();
-    // Writes many small requests before it reads an answer. They are more than the node serves at once.
+    // Write more small requests than the node serves at once, before reading any response.
     for n in 0..500_i32 {
         let records = batch([&n.to_be_bytes()[..]], Producer::NONE);
         pipeline.send(PRODUCE, &produce_request("plain", 0, records, 1)).expect("sent");
@@ -97,7 +97,7 @@ fn answers_pipelined_requests_in_order() {
         let answer = pipeline.receive::<ProduceRequest>(PRODUCE);
         assert_eq!(answer.responses[0].partition_responses[0].base_offset, n);
     }
-    // acks=0 has no answer. An error closes the connection, and later requests are not served.
+    // acks=0 has no response. An error closes the connection, and later requests are not served.
     let records = batch([&b"silent"[..]], Producer::NONE);
     pipeline.send(PRODUCE, &produce_request("plain", 0, records.clone(), 0)).expect("sent");
     pipeline.send(PRODUCE, &produce_request("nowhere", 0, records.clone(), 0)).expect("sent");

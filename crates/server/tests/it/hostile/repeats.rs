@@ -65,7 +65,7 @@ fn answers_repeated_names_once() {
     let group = group.with_topics(Some(vec![topic; 2]));
     let answer = client.call(8, &OffsetFetchRequest::default().with_groups(vec![group; 2]));
     assert_eq!((answer.groups.len(), answer.groups[0].topics.len()), (1, 1));
-    // Two entries for the same group get one answer.
+    // Two entries for the same group are merged in the response.
     let entry = |topic: &str| {
         let topic =
             OffsetFetchRequestTopics::default().with_name(topic_name(topic)).with_partition_indexes(vec![0]);

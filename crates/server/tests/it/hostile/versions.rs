@@ -1,4 +1,4 @@
-//! Every version of every request is answered, in the form of that version.
+//! Tests that every version of every request gets a response in the format of that version.
 
 use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
@@ -15,11 +15,12 @@ use super::{
 use crate::support::{Client, TIMEOUT, cluster::Three};
 
 const PRODUCE: i16 = 0;
-/// Number of samples per version with a short wait. As many with a long wait follow, unless one is answered.
+/// Number of samples per version that are tried with the short timeout. If none gets a response, as many
+/// follow with the long timeout.
 const TRIES: u32 = 12;
-/// Short wait for an answer. Some requests wait for an event.
+/// Short timeout for a response, because some sample requests block until an event.
 const WAIT: Duration = Duration::from_millis(400);
-/// Long wait for an answer. A node whose disk stalls can miss all short waits.
+/// Long timeout for a response, because a node whose disk stalls can miss all the short ones.
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 /// True if a sample of this version is answered. False if it waits or its connection closes.
@@ -48,7 +49,7 @@ fn all_are_answered(address: SocketAddr) {
     let mut silent = BTreeSet::new();
     for (key, versions) in served(address) {
         for version in versions {
-            // Old clients look for these versions, so they are advertised. But they are not served.
+            // These versions are advertised because old clients look for them, but they are not served.
             let probed = key == PRODUCE && version < 3;
             if !probed && !is_answered(address, key, version, &mut random) {
                 silent.insert((key, version));

@@ -39,7 +39,7 @@ impl Client {
         self.stream.write_all(bytes)
     }
 
-    /// Sends a request without waiting for its answer.
+    /// Sends a request without waiting for its response.
     pub fn send<R: Request + Message + HeaderVersion>(
         &mut self,
         version: i16,
@@ -74,8 +74,8 @@ impl Client {
         }
     }
 
-    /// Returns the answer to the oldest unanswered request of this type, or `None` if the connection is
-    /// closed.
+    /// Returns the response to the oldest pending request, which must be of this type, or `None` if the
+    /// connection is closed.
     pub fn try_receive<R: Request>(&mut self, version: i16) -> Option<R::Response>
     where
         R::Response: Decodable,
@@ -93,13 +93,13 @@ impl Client {
         self.try_receive::<R>(version).expect("an answer before the close")
     }
 
-    /// Sends a request and returns its answer.
+    /// Sends a request and returns its response.
     pub fn call<R: Request + Message + HeaderVersion>(&mut self, version: i16, request: &R) -> R::Response {
         self.send(version, request).expect("the node reads");
         self.receive::<R>(version)
     }
 
-    /// Waits until the node has closed the connection. Returns the number of complete answers before that.
+    /// Waits until the node has closed the connection. Returns the number of complete responses before that.
     pub fn answers_before_close(&mut self) -> usize {
         std::iter::from_fn(|| self.next_frame()).count()
     }

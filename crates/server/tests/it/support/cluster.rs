@@ -11,8 +11,8 @@ use super::{Home, Node, TIMEOUT};
 
 pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
-/// First port that [`ports`] tries. The system takes ports for outgoing connections from a higher range, and
-/// other tests open thousands of them.
+/// First port that [`ports`] tries. It is below the ephemeral range, because other tests open thousands of
+/// outgoing connections.
 const FIRST_PORT: u16 = 12_000;
 const PORTS: u32 = 12_000;
 
@@ -21,7 +21,8 @@ pub fn ports<const N: usize>() -> [u16; N] {
     let start = std::process::id().wrapping_mul(101) % PORTS;
     let mut candidates =
         (start..start + PORTS).map(|at| FIRST_PORT + u16::try_from(at % PORTS).expect("a port"));
-    // The UDP port of the same number is a lock among test processes. It also holds while a node is stopped.
+    // The UDP port with the same number serves as a lock between test processes, which is held even while a
+    // node is stopped.
     let lock = |port: u16| UdpSocket::bind(("127.0.0.1", port)).map(std::mem::forget).is_ok();
     let is_free = |port: &u16| lock(*port) && TcpListener::bind(("127.0.0.1", *port)).is_ok();
     std::array::from_fn(|_| candidates.find(is_free).expect("a free port"))

@@ -1,4 +1,4 @@
-//! Collects the output of a process line by line, and notices its end.
+//! Collects the output of a process line by line, and detects when the process exits.
 
 use std::{
     io::{BufRead, BufReader, Read},

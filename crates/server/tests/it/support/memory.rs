@@ -1,4 +1,4 @@
-//! Memory of a process according to the kernel.
+//! The memory usage of a process, as the kernel reports it.
 
 use super::Node;
 
@@ -10,12 +10,12 @@ impl Node {
         self.status("VmRSS:")
     }
 
-    /// Returns the maximum of the resident memory in bytes since [`reset_peak`](Self::reset_peak).
+    /// Returns the peak resident memory in bytes since [`reset_peak`](Self::reset_peak).
     pub fn peak(&self) -> u64 {
         self.status("VmHWM:")
     }
 
-    /// Resets the maximum to the current value.
+    /// Resets the peak to the current resident memory.
     pub fn reset_peak(&self) {
         std::fs::write(format!("/proc/{}/clear_refs", self.pid()), "5").expect("it is our child");
     }

@@ -1,5 +1,5 @@
-//! Shared parts of the process tests: the binary on a temporary directory, its log and its end, and a client
-//! that sends any bytes.
+//! Helpers for tests that run the binary as a process. They start it in a temporary directory, capture its
+//! output and exit status, and provide a client that can send arbitrary bytes.
 #![allow(dead_code, unused_imports, missing_docs, unreachable_pub, reason = "each test file uses a part")]
 
 mod client;
@@ -22,7 +22,7 @@ pub use memory::MIB;
 pub use rustix::process::Signal;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, kill_process, setrlimit};
 
-/// Limit for operations that would hang otherwise. Tests never measure it.
+/// Timeout for operations that would otherwise hang. No test depends on its value.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A temporary directory for one node.
@@ -37,12 +37,12 @@ impl Home {
         self.0.path()
     }
 
-    /// Returns the log dir of the node.
+    /// Returns the node's log directory.
     pub fn data(&self) -> PathBuf {
         self.path().join("data")
     }
 
-    /// True if the last process has marked the log dir clean.
+    /// True if the last process left a clean shutdown marker in the log directory.
     pub fn is_clean(&self) -> bool {
         self.data().join(".kafka_cleanshutdown").exists()
     }
@@ -54,7 +54,7 @@ impl Home {
         path
     }
 
-    /// Writes a property file that ends with these lines. The system chooses the node's port.
+    /// Writes a properties file that ends with `lines`. The operating system chooses the node's port.
     pub fn properties(&self, lines: &str) -> PathBuf {
         let data = self.data();
         let text = format!(
@@ -65,7 +65,7 @@ impl Home {
         self.write("server.properties", &text)
     }
 
-    /// Returns a command for the binary with these arguments, without the environment of the test.
+    /// Returns a command that runs the binary with these arguments and an empty environment.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
         command.env_clear().current_dir(self.path()).args(arguments);
@@ -95,19 +95,21 @@ impl Home {
         Process::of(command)
     }
 
-    /// Starts a node without a property file, and waits until it serves. The system chooses its port.
+    /// Starts a node without a properties file, and waits until it serves clients. The operating system
+    /// chooses its port.
     pub fn start(&self, overrides: &[&str]) -> Node {
         let log_dirs = format!("log.dirs={}", self.data().display());
         let mut arguments = vec!["--override", &log_dirs, "--override", LISTENERS];
         // Groups start as soon as their first member joins.
         arguments.extend(["--override", "group.initial.rebalance.delay.ms=0"]);
-        // Records in tests have old timestamps.
+        // Test records have old timestamps, so time-based retention would delete them.
         arguments.extend(["--override", "log.retention.ms=-1"]);
         arguments.extend(overrides.iter().flat_map(|pair| ["--override", pair]));
         Node::of(self.spawn(&arguments))
     }
 
-    /// Starts the binary with arguments that it must refuse: exit code 1 without a panic. Returns its output.
+    /// Runs the binary with invalid arguments, asserts that it exits with code 1 without a panic, and returns
+    /// its output.
     pub fn refused(&self, arguments: &[&str]) -> String {
         let mut process = self.spawn(arguments);
         let status = process.end();
@@ -122,7 +124,7 @@ const LISTENERS: &str = "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.
 const STARTED: &str = "Kafka Server started";
 const AWAITING: &str = "Awaiting socket connections on ";
 
-/// A process of the binary, which may have ended. It is killed when this is dropped.
+/// A child process that runs the binary, or has already exited. It is killed on drop.
 pub struct Process {
     child: Child,
     pub log: Arc<Log>,
@@ -136,7 +138,7 @@ impl Process {
         Self { child, log }
     }
 
-    /// Waits until the process has ended.
+    /// Waits for the process to exit.
     pub fn end(&mut self) -> ExitStatus {
         self.log.wait_for_the_end();
         self.child.wait().expect("it is our child")
@@ -151,7 +153,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Sends SIGTERM and expects a successful end.
+    /// Sends SIGTERM and asserts that the process exits with code 0.
     pub fn terminate(&mut self) {
         self.signal(Signal::TERM);
         let status = self.end();
@@ -211,18 +213,18 @@ impl Node {
         self.process.end();
     }
 
-    /// Waits until the process has ended by itself. Returns its status and its output.
+    /// Waits for the process to exit on its own, and returns its exit status and output.
     pub fn end(mut self) -> (ExitStatus, String) {
         let status = self.process.end();
         (status, self.output())
     }
 
-    /// Sends SIGTERM and waits for the end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn terminate(self) -> ExitStatus {
         self.stop().0
     }
 
-    /// Sends SIGTERM and waits for the end. Returns also the output.
+    /// Like [`terminate`](Self::terminate), but also returns the output.
     pub fn stop(mut self) -> (ExitStatus, String) {
         self.process.signal(Signal::TERM);
         let status = self.process.end();

@@ -1,4 +1,4 @@
-//! Requests of an ordinary client, and functions that read the answers.
+//! Helpers that build the requests of an ordinary client and read the responses.
 
 use bytes::Bytes;
 use ottla_codec::{
@@ -139,7 +139,7 @@ pub fn producer_id(client: &mut Client) -> i64 {
     answer.producer_id.0
 }
 
-/// Commits as a simple consumer, without a generation.
+/// Returns an OffsetCommit request of a simple consumer, which has no generation.
 pub fn commit_request(group: &str, topic: &str, partition: i32, offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(partition)

@@ -1,4 +1,4 @@
-//! Acknowledgements: a member tells what has become of its records.
+//! Validates and applies acknowledgements, with which a member reports the outcome of its records.
 
 use std::ops::Range;
 
@@ -18,17 +18,17 @@ use super::{
 pub enum Outcome {
     /// The offset has no record for the application.
     Gap,
-    /// The work is done.
+    /// The record was processed.
     Accept,
     /// The record should be delivered again.
     Release,
     /// The record must not be delivered again.
     Reject,
-    /// The work goes on, and needs a new lock (KIP-1222).
+    /// The record is still being processed, so its lock is renewed (KIP-1222).
     Renew,
 }
 
-/// Neighbouring records with one outcome.
+/// Consecutive records with the same outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// The offsets.
@@ -49,7 +49,8 @@ pub struct WireBatch<'a> {
 }
 
 impl Acknowledgement {
-    /// Checks the batches of one partition. `may_renew` is `IsRenewAck` of the request.
+    /// Validates and converts the acknowledgement batches of one partition. `may_renew` is the request's
+    /// `IsRenewAck`.
     ///
     /// # Errors
     /// `INVALID_REQUEST` for batches out of order, an unknown type, or a wrong number of types.
@@ -86,12 +87,12 @@ impl Acknowledgement {
 }
 
 impl SharePartition {
-    /// Applies the acknowledgements of a member, which are in order. Those below the start offset have no
-    /// effect. Returns true if the answer must wait for the next write.
+    /// Applies the acknowledgements of a member, which must be sorted by offset. Those below the start offset
+    /// have no effect. Returns true if the response must wait for the next state write.
     ///
     /// # Errors
     /// `INVALID_RECORD_STATE` if the member does not hold one of the records, or may not renew its lock.
-    /// `INVALID_REQUEST` if a record was never delivered. Nothing changes then.
+    /// `INVALID_REQUEST` if a record was never delivered. After an error, no record has changed.
     pub fn acknowledge(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -1,8 +1,9 @@
-//! Hands records to a member, one batch of the log at a time.
+//! Acquires records for a member, one log batch at a time.
 //!
-//! The driver asks [`SharePartition::wanted`] for an offset, finds its batch in the log, and calls
-//! [`SharePartition::offer`]. So it reads only batches with deliverable records. A record is never acquired
-//! unless its batch is at hand (KAFKA-19808). Other calls may come between these two.
+//! The driver gets an offset from [`SharePartition::wanted`], reads the batch at that offset from the log,
+//! and passes it to [`SharePartition::offer`]. This way it only reads batches that have deliverable records,
+//! and a record is never acquired unless its batch has been read (KAFKA-19808). Other calls may come between
+//! the two, because the driver reads the log without holding the lock.
 
 use std::{ops::Range, sync::Arc};
 
@@ -44,9 +45,10 @@ pub struct Acquisition {
     now: Millis,
     /// Number of records that are still wanted.
     remaining: i64,
-    /// Records before this offset were looked at.
+    /// Records before this offset have already been examined.
     cursor: Offset,
-    /// Set if the records are near the delivery limit. Only records with this many deliveries may follow.
+    /// Set if the acquired records are near the delivery limit. The fetch may then only add records with this
+    /// same delivery count.
     suspects: Option<i16>,
     /// True if the response has records of other partitions.
     follows_records: bool,
@@ -71,14 +73,15 @@ impl Acquisition {
         }
     }
 
-    /// Tells whether the response has records of other partitions. A last attempt then waits for another one.
+    /// Sets whether the response already has records of other partitions. If so, a record that is due for its
+    /// last attempt is left for another fetch.
     #[must_use]
     pub fn following(self, follows_records: bool) -> Self {
         Self { follows_records, ..self }
     }
 
-    /// True if the fetch has acquired a record for its last attempt. The response must get no other record,
-    /// because that record could make the attempt fail.
+    /// True if the fetch has acquired a record for its last delivery attempt. The response must not contain
+    /// any other record, which could cause that attempt to fail.
     #[must_use]
     pub fn is_last_attempt(&self) -> bool {
         self.is_last_attempt
@@ -144,7 +147,7 @@ pub struct OfferedBatch {
     pub offsets: Range<Offset>,
     /// True if the batch is finished without a delivery, for example because its transaction was aborted.
     pub is_hidden: bool,
-    /// The keys, if [`Wanted::keys_of`] asks for them.
+    /// The keys, if [`Wanted::keys_of`] requires them.
     pub keys: Option<BatchKeys>,
 }
 
@@ -174,12 +177,14 @@ impl SharePartition {
         };
         let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
         let keys_from = known_end.filter(|end| *end < self.records.end() || self.room() > 0);
-        // librdkafka never acknowledges a marker without records. It would stay open until its limit.
+        // librdkafka never acknowledges a transaction marker that arrives without records, so the marker
+        // would stay open until it reaches the delivery limit.
         let hides_marker = self.settings.lets_records_wait() || fetch.acquired.is_empty();
         Some(Wanted { from, keys_from, hides_marker })
     }
 
-    /// Acquires records of the batch that `wanted` has asked for. Returns true if the member needs the batch.
+    /// Acquires records from the batch that `wanted` requested. Returns true if any were acquired, in which
+    /// case the batch must be sent to the member.
     pub fn offer(&mut self, fetch: &mut Acquisition, wanted: Wanted, batch: &OfferedBatch) -> bool {
         fetch.cursor = batch.offsets.end.max(wanted.from.saturating_add(1));
         let first_record = if batch.is_hidden { batch.offsets.end } else { batch.offsets.start };
@@ -191,7 +196,8 @@ impl SharePartition {
             self.learn_keys(wanted.from, &BatchKeys { offsets: batch.offsets.clone(), hashes: Vec::new() });
             return false;
         }
-        // A loaded state can end within the batch. Its blocked records make room for the rest.
+        // A loaded state can end in the middle of the batch. Learn those keys first, because records that
+        // turn out to be blocked free capacity for the remainder of the batch.
         if let Some(keys) = batch.keys.as_ref().filter(|keys| keys.offsets.start < self.records.end()) {
             self.learn_keys(wanted.from, keys);
         }
@@ -241,16 +247,17 @@ impl SharePartition {
         found.or_else(|| (cursor <= end && self.room() > 0).then_some(end))
     }
 
-    /// Returns how many deliverable records from `offset` on a fetch may take, after `count` deliveries.
+    /// Returns how many deliverable records with the delivery count `count` a fetch may acquire at `offset`.
     fn acquirable(&self, offset: Offset, count: i16, follows_records: bool) -> i64 {
         if follows_records && self.must_be_alone(offset, count) { 0 } else { self.storable(offset, count) }
     }
 
-    /// Returns the number of failed deliveries from which fetches of the record at `offset` shrink.
+    /// Returns the delivery count from which fetches of the record at `offset` are narrowed to fewer records.
     fn threshold(&self, offset: Offset) -> i16 {
         let limit = self.settings.delivery_limit;
-        // Kafka never narrows a second delivery, even if that is the last one. Its own tests rely on that
-        // after a release. A record that was released has not killed its worker.
+        // Kafka never narrows a second delivery, even if it is the last one, and its tests rely on that for
+        // released records. This is safe for them, because a record that was explicitly released has not
+        // crashed its consumer.
         let narrows_second = self.settings.lets_records_wait() || offset < self.unanswered_end;
         (limit - limit / 2).max(if narrows_second { 1 } else { 2 })
     }
@@ -263,7 +270,8 @@ impl SharePartition {
         self.records.first(from, Entry::is_open)
     }
 
-    /// Opens the new records of a batch. As in Kafka, one free place admits the whole batch.
+    /// Adds the new records of a batch to the in-flight window. As in Kafka, capacity for one record is
+    /// enough to admit the whole batch.
     fn admit(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
         let numbers = self.records.numbers();
         let room = self.room();
@@ -276,11 +284,11 @@ impl SharePartition {
         self.records.extend_to(batch.end.min(numbers.end.saturating_add(self.room_for_batch())));
     }
 
-    /// Blocks the records that have an earlier open record of their key. The log has no batch between `from`
-    /// and these records.
+    /// Registers the keys of a batch, and blocks each record that has an earlier open record with the same
+    /// key. The log must have no batch between `from` and this one.
     fn learn_keys(&mut self, from: Offset, batch: &BatchKeys) {
         let Some(known_end) = self.keys.as_ref().map(|keys| keys.known_end) else { return };
-        // The order holds only if keys are learned in the order of the log.
+        // Per-key ordering is only correct if keys are registered in log order.
         if self.first_open(known_end).is_some_and(|open| open < from) {
             return;
         }
@@ -290,7 +298,7 @@ impl SharePartition {
         let mut blocked = Vec::new();
         let mut open = 0..0;
         for &(offset, hash) in batch.hashes.iter().filter(|(offset, _)| new.contains(offset)) {
-            // New records are one range, so one search serves them all.
+            // New records form a single range, so one lookup serves them all.
             if !open.contains(&offset) {
                 let found = self.records.at(offset).filter(|(_, entry)| entry.is_open());
                 open = found.map_or(0..0, |(offsets, _)| offsets.clone());
@@ -304,8 +312,9 @@ impl SharePartition {
         }
     }
 
-    /// Shrinks a fetch whose records are near the delivery limit, as Kafka does. So one bad record does not
-    /// take its neighbours with it. Returns false if the records at `offset` must wait for another fetch.
+    /// Reduces the size of a fetch whose records are near the delivery limit, as Kafka does, so that a poison
+    /// record does not use up the delivery attempts of its neighbors. Returns false if the records at
+    /// `offset` must be left for another fetch.
     fn narrow(&mut self, fetch: &mut Acquisition, offset: Offset, count: i16, batch_length: i64) -> bool {
         let threshold = self.threshold(offset);
         let suspects = (count >= threshold).then_some(count);

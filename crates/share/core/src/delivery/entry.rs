@@ -26,7 +26,7 @@ pub(super) struct Lock {
     pub(super) until: Millis,
 }
 
-/// The progress of a record's last change to the share coordinator.
+/// How far a record's last change has been persisted by the share coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Storage {
     Changed,
@@ -46,19 +46,19 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// A record that is finished for good. All such records are equal, so that their ranges merge.
+    /// A durably finished record. All such records have the same entry, so that their ranges merge.
     pub(super) const FINISHED: Self = Self::stored(State::Finished(RecordState::Archived), 0);
 
     pub(super) const fn stored(state: State, count: i16) -> Self {
         Self { state, count, storage: Storage::Stored, is_blocked: false }
     }
 
-    /// Returns the entry in a new state that must be stored.
+    /// Returns the entry with a new state that must be persisted.
     pub(super) fn changed(&self, state: State) -> Self {
         Self { state, count: self.count, storage: Storage::Changed, is_blocked: self.is_blocked }
     }
 
-    /// Returns the entry in a new state that only this leader knows.
+    /// Returns the entry with a new state that is not persisted.
     pub(super) fn with(&self, state: State) -> Self {
         Self { state, count: self.count, storage: self.storage, is_blocked: self.is_blocked }
     }
@@ -67,7 +67,7 @@ impl Entry {
         Self { is_blocked, ..self.clone() }
     }
 
-    /// True until the record is finished, and that is stored.
+    /// True until the record is finished and that has been persisted.
     pub(super) fn is_open(&self) -> bool {
         *self != Self::FINISHED
     }
@@ -85,7 +85,7 @@ impl Entry {
         }
     }
 
-    /// True if no fetch, acknowledgement or write concerns the record now.
+    /// True if the record is inactive: no fetch, acknowledgement or state write can currently affect it.
     pub(super) fn is_resting(&self) -> bool {
         self.storage == Storage::Stored
             && match self.state {

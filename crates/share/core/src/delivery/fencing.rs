@@ -1,11 +1,13 @@
-//! Decides when a leader must drop a share partition, because its state may be outdated.
+//! Detects that the leader's in-memory share partition may be stale and must be reloaded. That is the case if
+//! another broker may have been the leader in the meantime, or if the persisted state was replaced or
+//! deleted.
 
 use ottla_share_state::{StateSummary, errors::is_retriable};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::SharePartition;
 
-/// The facts that the share coordinator had confirmed when a check of its state began.
+/// What the share coordinator had confirmed at the time when a check of the persisted state began.
 #[derive(Clone, Copy, Debug)]
 pub struct Confirmed {
     start: Offset,
@@ -13,8 +15,8 @@ pub struct Confirmed {
 }
 
 impl SharePartition {
-    /// Notes that this broker leads in `epoch`. False if another broker may have led since the last call, or
-    /// since the load. The state must then be loaded again.
+    /// Records that this broker is the leader in `epoch`. Returns false if another broker may have been the
+    /// leader since the last call or the load, in which case the state must be reloaded.
     #[must_use]
     pub fn continue_in(&mut self, epoch: LeaderEpoch) -> bool {
         let continues = epoch - self.latest_epoch <= 1;
@@ -24,14 +26,16 @@ impl SharePartition {
         continues
     }
 
-    /// Returns the facts for [`is_replaced`](Self::is_replaced). Take them before you ask for the summary.
+    /// Returns the baseline for [`is_replaced`](Self::is_replaced). Call this before requesting the state
+    /// summary.
     #[must_use]
     pub fn confirmed(&self) -> Confirmed {
         Confirmed { start: self.stored_start, has_finished: self.has_stored_finished }
     }
 
-    /// True if the share coordinator's answer shows that the stored state was replaced or deleted. A group
-    /// that was deleted and created again may have the same epoch and start offset, but no finished records.
+    /// True if the share coordinator's response shows that the persisted state was replaced or deleted. A
+    /// group that was deleted and recreated may have the same state epoch and start offset as before, and is
+    /// recognized by having no finished records.
     #[must_use]
     pub fn is_replaced(&self, before: Confirmed, answer: Result<StateSummary, ErrorCode>) -> bool {
         let stored = match answer {

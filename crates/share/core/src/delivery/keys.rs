@@ -1,4 +1,5 @@
-//! The keys of open records, for groups that keep the order of each key.
+//! Tracks the keys of open records for groups with per-key ordering, where only the first open record of each
+//! key may be delivered.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -7,14 +8,15 @@ use std::{
 
 use ottla_types::Offset;
 
-/// Neighbouring records with one key. A long run costs no more than one record.
+/// Consecutive records with the same key. A long run needs no more memory than a single record.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     end: Offset,
     hash: u64,
 }
 
-/// The hashes of the keys of open records. Two keys with one hash only wait for each other.
+/// The key hashes of open records. A hash collision is harmless, because it only makes two keys wait for each
+/// other.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     /// The keys of all open records before this offset are known.
@@ -41,7 +43,7 @@ impl Keys {
     /// Adds a record after all known ones. Returns true if it must wait for an earlier one.
     pub(super) fn add(&mut self, offset: Offset, hash: u64) -> bool {
         let last = self.by_start.values_mut().next_back();
-        // A batch may repeat an offset, if another broker has written it without checks.
+        // A batch may contain an offset twice if another broker wrote it without validation.
         if last.as_ref().is_some_and(|last| offset < last.end) {
             return false;
         }
@@ -80,7 +82,8 @@ impl Keys {
         freed
     }
 
-    /// Returns the first record of each key for which other records wait, with their number.
+    /// For each key that has blocked records, returns the offset of the blocking record and the number of
+    /// records that wait for it.
     pub(super) fn awaited(&self) -> impl Iterator<Item = (Offset, i64)> {
         self.by_key.values().filter(|key| key.records > 1).map(|key| (key.first, key.records - 1))
     }

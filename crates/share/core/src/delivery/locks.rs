@@ -1,4 +1,4 @@
-//! The end of locks, and the wait before the next delivery.
+//! Expiry and release of acquisition locks, and the backoff before a redelivery.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -16,10 +16,10 @@ use crate::{DeliverySettings, ReleaseDelay};
 /// The result of [`SharePartition::expire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expired {
-    /// Number of records that their holders have lost.
+    /// Number of records whose locks have expired.
     pub records: i64,
-    /// Members whose locks were extended for long work. The driver asks whether each is still in the group,
-    /// and calls [`SharePartition::release_all`] if not.
+    /// Members whose locks were extended automatically because of `ottla.share.record.lock.max.ms`. The
+    /// driver checks whether each is still in the group, and calls [`SharePartition::release_all`] if not.
     pub extended: BTreeSet<Arc<str>>,
 }
 
@@ -30,7 +30,7 @@ impl SharePartition {
         self.deadline
     }
 
-    /// Ends the locks and waits whose time has come.
+    /// Ends the backoffs that are due, and extends or expires the locks that are due.
     pub fn expire(&mut self, ctx: &mut Ctx<'_>) -> Expired {
         let settings = self.settings.clone();
         let now = ctx.now;
@@ -54,7 +54,7 @@ impl SharePartition {
         Expired { records, extended }
     }
 
-    /// Takes back all records of a member whose session has ended. Returns true if it held any.
+    /// Releases all records of a member whose session has ended. Returns true if it held any.
     pub fn release_all(&mut self, ctx: &mut Ctx<'_>, member: &str) -> bool {
         self.take_back(ctx.now, (ctx.rng)(), |lock| *lock.member == *member) > 0
     }
@@ -69,7 +69,8 @@ impl SharePartition {
         })
     }
 
-    /// Replaces entries in work, and notes their writes and deadlines. Returns the number of records.
+    /// Replaces active entries, and updates the flag for a pending write and the next deadline. Returns the
+    /// number of changed records.
     pub(super) fn change(&mut self, offsets: Range<Offset>, change: impl Fn(&Entry) -> Option<Entry>) -> i64 {
         let has_changes = &mut self.has_changes;
         let deadline = &mut self.deadline;
@@ -83,7 +84,7 @@ impl SharePartition {
     }
 }
 
-/// Returns the end of an entry's lock or wait.
+/// Returns the time at which an entry's lock or backoff ends.
 fn end_of(entry: &Entry) -> Option<Millis> {
     match entry.state {
         State::Waiting(until) | State::Held(Lock { until, .. }) => Some(until),

@@ -1,4 +1,8 @@
-//! The state of each record from the start offset on, as ranges. No cost depends on a range's length.
+//! The state of every record in the in-flight window.
+//!
+//! Consecutive records with equal state are stored as one range, so no operation's cost depends on the length
+//! of a range. Records that are finished, backing off or blocked by their key can far outnumber the active
+//! ones, so they are kept in a second map that fetches and state writes do not iterate over (ADR 0063).
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -10,13 +14,13 @@ use super::{
     entry::{Entry, State, Storage},
 };
 
-/// Maximum number of ranges with which debug builds count the records again.
+/// Maximum number of ranges for which debug builds verify the counts by recounting.
 const MAX_CHECKED: usize = 16;
 
 /// All offsets.
 pub(super) const ALL: Range<Offset> = Offset::MIN..Offset::MAX;
 
-/// Numbers of records. [`Numbers`] explains them.
+/// Record counts, as documented in [`Numbers`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     open: i64,
@@ -29,7 +33,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// Counts `records` more with this entry. The number may be negative.
+    /// Adds `records` records with this entry to the counts. The number may be negative.
     fn add(&mut self, entry: &Entry, records: i64) {
         if !entry.is_open() {
             return;
@@ -51,13 +55,15 @@ type Entries = RangeMap<Offset, Entry>;
 /// One entry for each offset in `start..end`, in one of two maps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
-    /// Records in work. Each fetch may look at all of them.
+    /// Active records. Each fetch may iterate over all of them.
     active: Entries,
-    /// Records that are finished, or that wait for a retry or for their key. They can be many more.
+    /// Inactive records, which are finished or wait for a retry or for their key. There can be many more of
+    /// these.
     resting: Entries,
-    /// The end of each wait in `resting`, with the start and the end of its offsets.
+    /// The deadline of each backoff in `resting`, with the start and end of its offset range.
     waits: BTreeSet<(Millis, Offset, Offset)>,
-    /// No other offset has a change that is not stored. Many retries can be due, and writes skip them.
+    /// A range that contains all unpersisted changes. It saves state writes from scanning all active records,
+    /// which can be many when a lot of retries are due.
     unstored: Range<Offset>,
     start: Offset,
     end: Offset,
@@ -88,12 +94,12 @@ impl Records {
         self.counts.held
     }
 
-    /// Returns the entries in work, in order.
+    /// Returns the active entries in order.
     pub(super) fn active(&self) -> impl Iterator<Item = (&Range<Offset>, &Entry)> {
         self.active.iter()
     }
 
-    /// Returns the entries in work of these offsets in order, with their ranges cut to fit.
+    /// Returns the active entries within `offsets` in order, with their ranges clipped to it.
     pub(super) fn active_within(
         &self,
         offsets: Range<Offset>,
@@ -112,7 +118,7 @@ impl Records {
         self.active.get_key_value(&offset).or_else(|| self.resting.get_key_value(&offset))
     }
 
-    /// Returns the records around this offset that are finished for good.
+    /// Returns the range of durably finished records that contains this offset.
     pub(super) fn finished_at(&self, offset: Offset) -> Option<&Range<Offset>> {
         self.resting.get_key_value(&offset).filter(|(_, entry)| !entry.is_open()).map(|(offsets, _)| offsets)
     }
@@ -135,7 +141,7 @@ impl Records {
         self.replace(offsets.clone(), offsets, change)
     }
 
-    /// Does the same as [`update`](Self::update), but only for the entries in work.
+    /// Like [`update`](Self::update), but only for active entries.
     pub(super) fn update_active(
         &mut self,
         offsets: Range<Offset>,
@@ -178,12 +184,12 @@ impl Records {
         if is_resting { &mut self.resting } else { &mut self.active }
     }
 
-    /// Returns a range with all changes that are not stored.
+    /// Returns a range that contains all unpersisted changes.
     pub(super) fn unstored(&self) -> Range<Offset> {
         self.unstored.clone()
     }
 
-    /// Moves changes from one step of their write to another.
+    /// Moves all entries with the persistence status `from` to the status `storage`.
     pub(super) fn set_storage(&mut self, from: Storage, storage: Storage) {
         self.update_active(self.unstored(), |it| {
             (it.storage == from).then(|| Entry { storage, ..it.clone() })
@@ -192,12 +198,12 @@ impl Records {
         self.unstored = left.map(|(offsets, _)| offsets).fold(0..0, hull);
     }
 
-    /// Returns the end of the first wait of a resting record.
+    /// Returns the earliest backoff deadline of an inactive record.
     pub(super) fn first_wait(&self) -> Option<Millis> {
         self.waits.first().map(|(until, ..)| *until)
     }
 
-    /// Ends the waits whose time has come.
+    /// Makes the records whose backoff has ended available.
     pub(super) fn end_waits(&mut self, now: Millis) {
         let wake = |entry: &Entry| {
             matches!(entry.state, State::Waiting(until) if until <= now).then(|| entry.with(State::Available))
@@ -231,14 +237,14 @@ impl Records {
     }
 }
 
-/// Returns the entries of these offsets, with their ranges cut to fit.
+/// Returns the entries within `offsets`, with their ranges clipped to it.
 fn within(map: &Entries, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Entry)> {
     let Range { start, end } = offsets;
     let found = (start < end).then(|| map.overlapping(start..end)).into_iter().flatten();
     found.map(move |(range, entry)| (range.start.max(start)..range.end.min(end), entry))
 }
 
-/// Returns the smallest range that has the offsets of both. Only the first may be empty.
+/// Returns the smallest range that contains both ranges. Only the first may be empty.
 fn hull(one: Range<Offset>, other: Range<Offset>) -> Range<Offset> {
     if one.is_empty() { other } else { one.start.min(other.start)..one.end.max(other.end) }
 }

@@ -1,7 +1,9 @@
 //! Limits how far deliveries run ahead of the first unfinished record (ADR 0063).
 //!
-//! The stored state needs one batch for each range of finished records, and at most one for each delivered
-//! record that is open. Only a first delivery can raise that sum. So a check there keeps the state storable.
+//! Besides the group's lock limit and the broker's memory, the window is limited by the persisted state,
+//! which can hold only a bounded number of state batches. It needs one batch for each range of finished
+//! records, and at most one for each open record that has been delivered. Only a first delivery can increase
+//! that sum, so checking it there guarantees that the state can always be persisted.
 
 use ottla_share_state::state::MAX_BATCHES;
 use ottla_types::Offset;
@@ -12,23 +14,23 @@ use super::{
     records::length,
 };
 
-/// Number of stored batches, or of runs of keys, from which no further batch of the log is opened.
+/// Once there are this many state batches or key runs, no further log batch is opened.
 const MAX_PLACES: i64 = 40_000;
-/// Number of records by which the last batch may exceed [`MAX_PLACES`]. Its rest is opened later.
+/// Number of records by which the last log batch may exceed [`MAX_PLACES`]. Its remainder is opened later.
 const LAST_BATCH: i64 = 4_000;
-/// Number of stored batches from which only the first unfinished record gets a first delivery.
+/// Once there are this many state batches, only the record at the start offset may get a first delivery.
 const MAX_STORED: i64 = MAX_BATCHES as i64 - 2_000;
-/// Number of records that wait for their key, from which no further batch is opened.
+/// Once this many records are blocked by their key, no further log batch is opened.
 const MAX_BLOCKED: i64 = 1_000_000;
-/// Estimated memory in bytes of a range of records, and of a run of a key.
+/// Estimated memory in bytes of one range of records, or of one key run.
 const ENTRY_BYTES: usize = 136;
 
-/// A limit that keeps new records from all members.
+/// A limit that prevents new records from being delivered to any member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// `share.partition.max.record.locks`, as a span of offsets from the start.
     Span,
-    /// `share.partition.max.record.locks`, as a number of records in work.
+    /// `share.partition.max.record.locks`, as a number of active records.
     Locks,
     /// The limits for records that wait for a retry or for their key.
     Waiting,
@@ -47,12 +49,12 @@ pub struct BlockingKey {
     pub has_failed: bool,
 }
 
-/// Facts that explain why a share partition advances slowly.
+/// Diagnostics that explain why a share partition advances slowly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Obstacles {
     /// Records that members hold.
     pub held: i64,
-    /// Records that get another delivery after a failed one, or have it now.
+    /// Records that are waiting for a redelivery or are being redelivered.
     pub retries: i64,
     /// The key for which most records wait.
     pub key: Option<BlockingKey>,
@@ -65,24 +67,26 @@ impl SharePartition {
     #[must_use]
     pub fn memory(&self) -> usize {
         let numbers = self.numbers();
-        // The keys of a loaded state are read by later fetches, whatever memory is free then.
+        // Later fetches read the keys of a loaded state regardless of free memory, so count them in advance.
         let lacks_keys = self.keys.as_ref().is_some_and(|keys| self.first_open(keys.known_end).is_some());
         let expected_runs = if lacks_keys { numbers.open.min(MAX_PLACES) as usize } else { 0 };
         (numbers.ranges + self.key_runs().max(expected_runs)) * ENTRY_BYTES
     }
 
-    /// True if more records are open than a share partition may have without memory for waiting records.
+    /// True if more records are open than the lock limit allows, so that the share partition depends on the
+    /// memory for waiting records.
     #[must_use]
     pub fn needs_memory(&self) -> bool {
         self.settings.lets_records_wait() && self.numbers().open > self.settings.max_locks
     }
 
-    /// Tells whether the state may grow. If not, waiting records count like records in work.
+    /// Sets whether the state may grow. If not, waiting records count against the lock limit like active
+    /// ones.
     pub fn set_has_memory(&mut self, has_memory: bool) {
         self.has_memory = has_memory;
     }
 
-    /// Returns facts for operators. The cost grows with the records in work, and with the keys.
+    /// Returns diagnostics for operators. The cost grows with the number of active records and of keys.
     #[must_use]
     pub fn obstacles(&self) -> Obstacles {
         let count = |test: fn(&Entry) -> bool| -> i64 {
@@ -119,16 +123,18 @@ impl SharePartition {
         (MAX_OPEN - self.in_work()).min(MAX_PLACES + LAST_BATCH - self.places())
     }
 
-    /// Returns how many deliverable records from `offset` on may be acquired, after `count` deliveries.
+    /// Returns how many deliverable records with the delivery count `count` may be acquired at `offset`
+    /// without making the state too large to persist.
     pub(super) fn storable(&self, offset: Offset, count: i16) -> i64 {
         if count > 0 {
             return MAX_OPEN;
         }
-        // The first record always gets through, because its end shrinks the state.
+        // The record at the start offset is always allowed, because finishing it shrinks the state.
         (MAX_STORED - self.stored_batches()).clamp(i64::from(offset == self.records.start()), MAX_OPEN)
     }
 
-    /// True for a retry while members hold all locks. After their wait, many more retries can be due.
+    /// True if a redelivery must wait because all locks are in use. This needs its own check, because far
+    /// more backoffs can have ended than there are locks.
     pub(super) fn lacks_lock(&self, deliveries: i16) -> bool {
         deliveries > 0 && self.settings.lets_records_wait() && self.records.held() >= self.settings.max_locks
     }
@@ -152,10 +158,11 @@ impl SharePartition {
         numbers.open - numbers.waiting - numbers.blocked
     }
 
-    /// Returns an upper bound for the batches of the stored state, whatever becomes of the held records.
+    /// Returns an upper bound for the number of persisted state batches, whatever the outcome of the acquired
+    /// records.
     fn stored_batches(&self) -> i64 {
         let numbers = self.numbers();
-        // Finished ranges merge, so at most every second range is one.
+        // Adjacent finished ranges merge, so at most every second range is a finished one.
         numbers.ranges as i64 / 2 + numbers.delivered
     }
 

@@ -1,4 +1,4 @@
-//! Writes to the share coordinator and to the topic of dead letters.
+//! Prepares the state writes to the share coordinator and the dead letters, and applies their results.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ pub enum Cause {
     LimitReached,
 }
 
-/// Neighbouring records that need dead letters.
+/// Consecutive records that need dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The offsets.
@@ -35,14 +35,15 @@ pub struct DeadLetter {
 }
 
 impl SharePartition {
-    /// True if some changes are neither stored nor on their way.
+    /// True if some changes are neither persisted nor part of the write in flight.
     #[must_use]
     pub fn needs_write(&self) -> bool {
         self.has_changes || self.records.start() > self.writing.unwrap_or(self.stored_start)
     }
 
-    /// Returns all changes since the last write. Returns `None` without changes, and until
-    /// [`written`](Self::written) has ended the last write. So acknowledgements share writes under load.
+    /// Returns all changes since the last write, or `None` if there are none or if the last write has not
+    /// been completed with [`written`](Self::written). Because only one write is in flight, acknowledgements
+    /// are batched under load.
     pub fn take_write(&mut self) -> Option<StateWrite> {
         if self.writing.is_some() || !self.needs_write() {
             return None;
@@ -76,7 +77,8 @@ impl SharePartition {
         })
     }
 
-    /// Ends the write of [`take_write`](Self::take_write). The changes of a failed one go into the next one.
+    /// Completes the write from [`take_write`](Self::take_write). If it failed, its changes are included in
+    /// the next one.
     pub fn written(&mut self, is_stored: bool) {
         let Some(start) = self.writing.take() else { return };
         if !is_stored {
@@ -94,8 +96,8 @@ impl SharePartition {
         self.after_finishing(&finished);
     }
 
-    /// Returns the first records that wait for their dead letters. They stay open until
-    /// [`archive`](Self::archive). A group without a topic for dead letters archives them at once.
+    /// Returns the first records that need dead letters. They stay open until [`archive`](Self::archive) is
+    /// called. A group without a dead-letter topic archives them immediately.
     #[must_use]
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         let mut letters = Vec::new();
@@ -126,7 +128,7 @@ impl SharePartition {
     }
 
     fn batch_of(&self, offsets: Range<Offset>, entry: &Entry) -> StateBatch {
-        // A long state outlasts the settings that have allowed it.
+        // The window can still be long after the settings that allowed this have been turned off.
         let may_be_long =
             self.settings.passes_open_records() || self.records.end() - self.records.start() > MAX_OPEN;
         let state = match entry.state {
@@ -138,9 +140,9 @@ impl SharePartition {
         StateBatch { offsets, state, delivery_count: entry.count }
     }
 
-    /// Returns a batch that replaces the stored batches of its finished neighbours, too. Any number of
-    /// records may finish behind a slow one. Their different outcomes would let the stored state grow without
-    /// a limit.
+    /// Returns a state batch that also overwrites the persisted batches of the adjacent finished records. Any
+    /// number of records may finish behind a slow one, and keeping their individual outcomes would let the
+    /// persisted state grow without bound.
     fn finished_batch(&self, offsets: Range<Offset>) -> StateBatch {
         let finished_at = |offset| self.records.finished_at(offset);
         let start = finished_at(offsets.start - 1).map_or(offsets.start, |before| before.start);
@@ -149,7 +151,7 @@ impl SharePartition {
     }
 }
 
-/// Adds a batch, and merges it with an equal one that it touches.
+/// Appends a batch, or merges it into the last one if they touch and have the same state and delivery count.
 fn push(batches: &mut Vec<StateBatch>, batch: StateBatch) {
     match batches.last_mut() {
         Some(last)

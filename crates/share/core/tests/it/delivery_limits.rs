@@ -1,4 +1,4 @@
-//! Many records wait for a retry or for their key, at the real limits.
+//! Tests of the production limits on records that wait for a retry or for their key.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use ottla_types::{Millis, Offset};
 
 use crate::stand_ins::{Log, Store};
 
-/// A group with back-off and order per key. No time passes, so a released record waits for good.
+/// A group with backoff and per-key ordering. No time passes, so a released record waits forever.
 struct Group {
     core: SharePartition,
     log: Log,
@@ -37,7 +37,7 @@ impl Group {
         Self { core: SharePartition::load(&stored, 0, 1, settings(true)), log, store: Store::default() }
     }
 
-    /// Works until no record comes. Returns the number of accepted records.
+    /// Fetches and acknowledges until no more records are delivered. Returns the number of accepted records.
     fn work(&mut self, fails: fn(Offset) -> bool) -> usize {
         let mut accepted = 0;
         loop {
@@ -94,7 +94,7 @@ fn keeps_state_storable_when_all_blocked_records_fail() {
     group.work(|_| true);
     let stored = group.store.read();
     assert!((45_000..MAX_BATCHES).contains(&stored.batches.len()));
-    // A new leader ends the waits.
+    // Backoffs are not persisted, so they end when a new leader loads the state.
     group.core = SharePartition::load(&stored, 0, 2, settings(false));
     assert_eq!((group.work(|_| false), group.store.start), (50_000, 90_000));
 }

@@ -21,7 +21,7 @@ pub(crate) enum Phase {
     Done,
 }
 
-/// The progress of a record's last change to the store.
+/// How far a record's last change has been persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Unsent,
@@ -171,7 +171,8 @@ impl Model {
         }
     }
 
-    /// Checks that the store has each change that counts as stored, and has finished no other record.
+    /// Checks that the store has every change that the model considers persisted, and that it has no record
+    /// as finished that is unfinished in the model.
     pub(crate) fn check_store(&self, store: &Store, log: &Log) {
         for (offset, record) in (0..).zip(&self.records).filter(|(_, record)| record.is_real) {
             let (phase, count) = stored(store, offset);

@@ -1,4 +1,5 @@
-//! Random events for a share partition and for its model. Both must agree after each event.
+//! Property test that applies random events to a share partition and to its model, which must agree after
+//! each event.
 
 use std::{ops::Range, sync::Arc};
 
@@ -41,7 +42,7 @@ enum Event {
         count: usize,
         outcome: Outcome,
     },
-    /// Acknowledges any offsets. They are counted from just before the start offset.
+    /// Acknowledges arbitrary offsets, which are relative to a point just before the start offset.
     Stray {
         member: u8,
         offsets: Range<Offset>,
@@ -49,7 +50,7 @@ enum Event {
     },
     Close(u8),
     Tick(i64),
-    /// Starts a write, if none is pending, and ends it in this way.
+    /// Starts a write if none is pending, and gives it this outcome.
     Write(Fate),
     /// A write that has timed out reaches the store.
     Arrive,
@@ -295,7 +296,7 @@ impl World {
         due.iter().take(count).for_each(|offset| self.model.at(*offset).change(Phase::Done));
     }
 
-    /// Lets a new leader take over. Its read fences the writes of the old one.
+    /// Simulates a leader change. The new leader's read fences the writes of the old one.
     fn reload(&mut self) {
         self.pending = None;
         self.late = Vec::new();

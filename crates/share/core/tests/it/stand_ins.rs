@@ -1,4 +1,4 @@
-//! A log and a share coordinator in memory, for the tests of deliveries.
+//! In-memory fakes of the log and of the share coordinator, for the delivery tests.
 
 use std::{collections::BTreeMap, ops::Range};
 

@@ -5,7 +5,8 @@ use ottla_records::{Batch, BatchBuilder, BatchError, Header, Headers, RecordView
 use ottla_share_core::delivery::{Cause, DeadLetter};
 use ottla_types::{Millis, Offset, TopicPartition};
 
-/// The header of a dead letter that was too large for its topic. Its value is [`VALUE`] or [`RECORD`].
+/// The header that marks a dead letter from which parts were omitted, for example because it was too large
+/// for its topic. Its value is [`VALUE`] or [`RECORD`].
 const OMITTED: &str = "__dlq.ottla.omitted";
 
 /// The dead letter lacks the record's value.
@@ -14,7 +15,7 @@ const VALUE: &str = "value";
 /// The dead letter lacks the record's key, value and headers.
 const RECORD: &str = "record";
 
-/// The facts that all dead letters of a batch share.
+/// The data that all dead letters of a batch have in common.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sender<'a> {
     /// The partition of the records.
@@ -22,16 +23,17 @@ pub(super) struct Sender<'a> {
     pub(super) group: &'a str,
     /// True if dead letters have the key and the value of their records.
     pub(super) copies_record: bool,
-    /// The timestamp. As in Kafka, it is not the record's, so retention begins anew.
+    /// The timestamp. As in Kafka, it is the current time and not the record's, so that retention starts
+    /// again.
     pub(super) now: Millis,
 }
 
-/// Sizes of a batch in bytes.
+/// Size limits of a batch in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     /// Maximum size with several dead letters. Further ones wait for the next batch.
     pub(super) several: usize,
-    /// Maximum size with one dead letter. A larger one loses parts of its record.
+    /// Maximum size with one dead letter. Parts of a larger one are omitted.
     pub(super) single: usize,
 }
 
@@ -57,7 +59,7 @@ pub(super) struct Built {
     pub(super) end: Offset,
 }
 
-/// The parts of a record that its dead letter has.
+/// The parts of a record that are copied into its dead letter.
 #[derive(Clone, Copy, Debug, Default)]
 struct Content<'a> {
     key: Option<&'a [u8]>,
@@ -67,12 +69,12 @@ struct Content<'a> {
     omitted: Option<&'static str>,
 }
 
-/// A batch of dead letters while it is built.
+/// A builder for one batch of dead letters.
 #[derive(Debug)]
 pub(super) struct LetterBatch<'a> {
     sender: Sender<'a>,
     limits: Limits,
-    /// The ranges with offsets from `end` on.
+    /// The ranges that still have offsets at or after `end`.
     pending: &'a [DeadLetter],
     end: Offset,
     builder: BatchBuilder,
@@ -97,7 +99,8 @@ impl<'a> LetterBatch<'a> {
 
     /// Adds the dead letters up to the end of the source's next batch.
     pub(super) fn add_batch(&mut self, batch: &Batch) {
-        // The reader cannot pass a decompression bomb or a malformed record. The queue must go on.
+        // A decompression bomb or a malformed record makes the remainder of the batch unreadable. Write those
+        // dead letters without content, so that the share partition does not stall.
         if self.add_records(batch).is_err() {
             self.add_all(batch.header.next_offset(), Content { omitted: Some(RECORD), ..Content::default() });
         }
@@ -148,8 +151,8 @@ impl<'a> LetterBatch<'a> {
         }
     }
 
-    /// Adds the dead letter for the wanted offset, or marks the batch as full. Only the first dead letter of
-    /// a batch loses parts, because any other one may fit into the next batch.
+    /// Adds the dead letter for the next offset, or marks the batch as full. Parts are only omitted from the
+    /// first dead letter of a batch, because any later one may fit completely into the next batch.
     fn add(&mut self, offset: Offset, whole: Content<'_>) {
         let facts = self.facts(offset, &self.pending[0]);
         let now = self.sender.now.0;
@@ -171,7 +174,7 @@ impl<'a> LetterBatch<'a> {
         self.pass(offset);
     }
 
-    /// Notes that the wanted offset needs nothing more.
+    /// Advances past `offset`, which needs no further work.
     fn pass(&mut self, offset: Offset) {
         self.end = offset + 1;
         if self.pending[0].offsets.end <= self.end {

@@ -1,4 +1,4 @@
-//! Finds the partition that takes the dead letters of a source, and checks its topic.
+//! Finds the dead-letter partition for a source partition, and validates the dead-letter topic.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Returns the target for the source's partition with the index `source`. `None` if the topic is missing.
+    /// Returns the target for the source partition with the index `source`, or `None` if the topic does not
+    /// exist.
     ///
     /// # Errors
     /// The reason why the topic cannot take dead letters, with the remedy.
@@ -36,7 +37,7 @@ impl Target {
         if !config.takes_dead_letters {
             return Err(format!("the topic does not allow them. Set {ENABLE}=true on the topic"));
         }
-        // Dead letters often are the very records that fit no schema.
+        // Dead letters are often exactly the records that match no schema.
         if config.schema_validation.as_ref().is_some_and(|rules| rules.refuses) {
             return Err("the topic refuses records without a valid schema. Set \
                         ottla.schema.validation.mode=count on the topic"
@@ -50,7 +51,7 @@ impl Target {
         Ok(Some(Self { id: TopicPartitionId { topic: topic.id, partition }, leader, config }))
     }
 
-    /// Returns the reason for an error of the leader, with the remedy.
+    /// Returns a message that explains an error from the leader, including the remedy.
     pub(super) fn explain(&self, error: ErrorCode) -> String {
         let remedy = match error {
             ErrorCode::INVALID_RECORD if self.config.cleanup_compact => {
@@ -62,12 +63,12 @@ impl Target {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => "Allow the brokers' principal to write to the topic",
             _ => "Check the leader and the in-sync replicas of the partition",
         };
-        format!("broker {} answered {error} for partition {}. {remedy}", self.leader, self.id.partition)
+        format!("broker {} returned {error} for partition {}. {remedy}", self.leader, self.id.partition)
     }
 }
 
-/// Checks the name of a dead-letter topic. The broker writes with its own permissions, so these rules keep a
-/// group's administrator away from other topics.
+/// Validates the name of a dead-letter topic. The broker writes with its own permissions, so without these
+/// rules anyone who may configure a group could write to arbitrary topics.
 fn check_name(name: &str, prefix: &str) -> Result<(), String> {
     let remedy = "Change the group's errors.deadletterqueue.topic.name";
     if name.starts_with("__") {

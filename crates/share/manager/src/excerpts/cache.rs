@@ -1,4 +1,4 @@
-//! The batches that were unpacked last, of all groups.
+//! An LRU cache of unpacked batches, shared by all groups.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,12 +9,13 @@ use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use super::Unpacked;
 
-/// Time in milliseconds after its last use from which a batch may be dropped, although there is room.
+/// Milliseconds after its last use at which a batch may be evicted even if the cache is not full.
 const KEPT_MS: i64 = 10_000;
 /// Memory of an entry in bytes, without its pages.
 const ENTRY_BYTES: usize = 512;
 
-/// A stored batch. The checksum tells it from a batch that compaction or a truncation has put in its place.
+/// Identifies a stored batch. The checksum distinguishes it from a batch that has replaced it after
+/// compaction or truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchId {
     pub(crate) partition: TopicPartitionId,
@@ -50,7 +51,8 @@ impl Cache {
         self.shrink(now, max_bytes);
     }
 
-    /// Drops the batches that are no longer used. Then drops the least recently used ones beyond `max_bytes`.
+    /// Evicts the batches that have been idle for too long, and then the least recently used ones until the
+    /// cache fits into `max_bytes`.
     pub(crate) fn shrink(&mut self, now: Millis, max_bytes: usize) {
         while let Some(&(used, id)) = self.by_use.first()
             && (self.bytes > max_bytes || used.plus(KEPT_MS) <= now)

@@ -7,7 +7,7 @@ use ottla_types::{Millis, TopicId, TopicPartitionId};
 
 use super::*;
 
-/// Returns a batch with each second one of 2,000 offsets, as compaction may leave it.
+/// Returns a batch that has every second one of 2,000 offsets, as it might after compaction.
 fn stored(base: Offset, prepare: impl Fn(BatchBuilder) -> BatchBuilder) -> Batch {
     let mut builder = prepare(BatchBuilder::new(base).leader_epoch(7));
     for offset in (base..base + 2_000).step_by(2) {

@@ -1,4 +1,7 @@
-//! Lets groups take turns to load their share partitions.
+//! Limits concurrent loads of share partitions, and schedules them fairly among groups.
+//!
+//! Loads wait in one queue for a *turn*, which is a semaphore permit. Each group has a limited number of
+//! *places* in that queue, so that a group with many partitions or failing loads cannot starve the others.
 
 use std::{collections::HashMap, pin::pin, sync::Arc, time::Duration};
 
@@ -8,22 +11,23 @@ use tokio::{
     time::timeout,
 };
 
-/// Maximum number of loads that have their turn. More would delay other clients. It is also the number of
-/// places that one group can have in the line.
+/// Maximum number of loads that have a turn at the same time, because more would delay other clients. It is
+/// also the maximum number of places per group.
 const LOADS: usize = 64;
-/// Number of places that the groups in the line share. Each group gets at least one.
+/// Number of places that are divided among the waiting groups. Each group gets at least one.
 const PLACES: usize = 1_024;
-/// Longest turn. A slower load only waits for its coordinator, and goes on without a turn.
+/// Maximum duration of a turn. A slower load is only waiting for its coordinator, so it continues without a
+/// turn.
 const TURN: Duration = Duration::from_millis(100);
 
 pub(crate) struct Turns {
     running: Semaphore,
     places: Mutex<HashMap<Arc<str>, usize>>,
-    /// Signals the end of each load, and each free place.
+    /// Notified whenever a load ends or a place becomes free.
     pub(crate) changed: Notify,
 }
 
-/// A group's place in the line.
+/// A group's place in the queue of loads.
 pub(crate) struct Place {
     turns: Arc<Turns>,
     group: Arc<str>,
@@ -34,7 +38,7 @@ impl Turns {
         Arc::new(Self { running: Semaphore::new(LOADS), places: Mutex::default(), changed: Notify::new() })
     }
 
-    /// Returns a place, unless the group has all that it may have.
+    /// Returns a place, or `None` if the group has used up its quota or loads have been stopped.
     pub(crate) fn enter(self: &Arc<Self>, group: &Arc<str>) -> Option<Place> {
         let mut places = self.places.lock();
         let most = (PLACES / places.len().max(1)).clamp(1, LOADS);
@@ -45,15 +49,15 @@ impl Turns {
         Some(Place { turns: self.clone(), group: group.clone() })
     }
 
-    /// Lets no further load begin.
+    /// Prevents further loads from starting.
     pub(crate) fn close(&self) {
         self.running.close();
     }
 }
 
 impl Place {
-    /// Runs `load` in its turn. Returns the place after a quick load, so that a failed one can keep it during
-    /// its pause. `None` if the broker stops.
+    /// Waits for a turn and runs `load`. If the load finishes within its turn, the place is returned too, so
+    /// that a failed load can keep it during its retry delay. Returns `None` if the broker is shutting down.
     pub(crate) async fn run<T>(self, load: impl Future<Output = T>) -> Option<(T, Option<Self>)> {
         let mut load = pin!(load);
         let turn = self.turns.running.acquire().await.ok()?;

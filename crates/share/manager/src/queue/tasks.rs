@@ -1,4 +1,5 @@
-//! The tasks of a queue. Each runs only while it has work, and at most once at a time.
+//! The background tasks of a queue, which write its state and its dead letters, and check for a replaced
+//! state. Each runs only while it has work, and never twice concurrently.
 
 use std::sync::Arc;
 
@@ -35,7 +36,8 @@ impl Queue {
         }
     }
 
-    /// Stores changes until there are none. Acknowledgements that come during a write share the next one.
+    /// Persists changes until none are left. Acknowledgements that arrive during a write are batched into the
+    /// next one.
     async fn write_state(self: Arc<Self>) {
         let next = |state: &mut State| {
             let write = state.core.take_write();
@@ -50,7 +52,7 @@ impl Queue {
                 state.core.written(result.is_ok());
             };
             if self.change(end).is_none() {
-                // A new queue may have read the state before this write.
+                // The queue was closed, and its successor may have read the state before this write.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             let Err(error) = result else {
@@ -60,7 +62,7 @@ impl Queue {
             };
             self.deliveries.counts.failed_writes.add(1);
             if !is_retriable(error.code) {
-                info!("Share partition {} is loaded again after a refused write: {error}", self.key);
+                info!("Reloading share partition {} because a state write was rejected: {error}", self.key);
                 self.close(error_for_client(error.code));
             } else if !backoff.has_failed() {
                 warn!(
@@ -73,8 +75,9 @@ impl Queue {
         }
     }
 
-    /// Stores outcomes after their records. Otherwise a power cut could take the records but leave the
-    /// outcomes, and new records at the same offsets would count as finished.
+    /// Persists outcomes, but only after the records that they refer to are durable. Otherwise a power
+    /// failure could lose the records but keep the outcomes, and new records at the same offsets would count
+    /// as finished.
     async fn store(&self, write: StateWrite) -> Result<(), ApiError> {
         let write = StateWrite { history: self.history()?, ..write };
         let end = write.batches.last().map_or(write.start, |batch| batch.offsets.end);
@@ -84,8 +87,9 @@ impl Queue {
         }
     }
 
-    /// Returns the history of the log. It locks the replica only once in each leader epoch, unless the
-    /// log is a mirror's copy. That one gains epochs of its source at any time.
+    /// Returns the log's leader epoch history. It is cached, so that the replica is locked only once per
+    /// leader epoch. A mirrored partition bypasses the cache, because it can gain epochs from its source at
+    /// any time.
     fn history(&self) -> Result<LogHistory, ErrorCode> {
         let known = lock(&self.state).as_ref().and_then(|state| state.history.clone());
         if let Some((epoch, history)) = known
@@ -95,7 +99,8 @@ impl Queue {
             return Ok(history);
         }
         let (epoch, history) = self.replica.leader_epochs(|all| LogHistory::of(all).recent())?;
-        // After another leader, the log may no longer be the one that the outcomes belong to.
+        // If another broker was the leader in between, the log may no longer have the records that the
+        // outcomes refer to.
         if let Some(state) = lock(&self.state).as_mut()
             && state.core.continue_in(epoch)
         {
@@ -138,7 +143,7 @@ impl Queue {
                 }
                 Err(problem) => {
                     counts.failed_dead_letters.add(1);
-                    warn_once!(warnings, "{problem}. The records stay open until then");
+                    warn_once!(warnings, "{problem}. The records stay unfinished until then");
                     self.change(|state| state.dead_letter_error = Some(problem));
                     sleep(backoff.next_wait()).await;
                 }
@@ -167,7 +172,7 @@ impl Queue {
         });
     }
 
-    /// Takes the records of long work back if their holder has left the group.
+    /// Releases the records of a member whose locks were extended, if that member has left the group.
     pub(super) async fn check_member(self: Arc<Self>, member: Arc<str>) {
         if self.deliveries.parts.groups.has_share_member(&self.key.group, &member).await == Some(false) {
             self.release_all(&member);

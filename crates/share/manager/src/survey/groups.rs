@@ -1,4 +1,4 @@
-//! Asks the group coordinators which share groups use the partitions that this broker leads.
+//! Queries the group coordinators for the share groups that use the partitions that this broker leads.
 
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
@@ -17,9 +17,9 @@ use crate::Deliveries;
 
 /// The type of the groups, in ListGroups.
 const SHARE: &str = "share";
-/// Number of groups in one request. The others follow.
+/// Maximum number of groups in one request.
 const GROUPS: usize = 32;
-/// Longest wait for this broker's coordinators. Afterwards, the round is incomplete.
+/// Timeout for this broker's own coordinators, after which the round counts as incomplete.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(super) struct GroupFinder<'a> {
@@ -44,7 +44,7 @@ impl<'a> GroupFinder<'a> {
         is_complete
     }
 
-    /// Returns the share partitions of one coordinator's groups, and whether these are all.
+    /// Returns the share partitions of one coordinator's groups, and whether the list is complete.
     async fn ask(&self, broker: NodeId) -> (Vec<ShareKey>, bool) {
         let mut keys = Vec::new();
         let answer = if broker == self.deliveries.parts.replicas.config().node_id {

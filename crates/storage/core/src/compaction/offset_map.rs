@@ -1,4 +1,5 @@
-//! The last offset of each key, in a table that grows with its keys.
+//! The cleaner's map from each key to its last offset: an open-addressing hash table that grows with the
+//! number of keys.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
@@ -6,11 +7,11 @@ use ottla_types::Offset;
 
 /// Size of a slot in bytes. Kafka needs 24.
 const SLOT: usize = 16;
-/// Factor by which the table grows. Meanwhile, the old table needs memory beside the new one.
+/// Factor by which the table grows. While it is rehashed, both the old and the new table are in memory.
 const GROWTH: usize = 4;
 /// Minimum number of slots of the first table, unless the largest table has fewer.
 const FIRST_SLOTS: usize = 1 << 10;
-/// Maximum share of used slots in a table that can still grow.
+/// Maximum load factor of a table that can still grow.
 const GROWING_LOAD: f64 = 0.8;
 
 /// Hashes keys for an [`OffsetMap`].
@@ -41,7 +42,7 @@ impl KeyHash {
     }
 }
 
-/// Returns the slot where the search for a stored hash begins, of `slots` slots.
+/// Returns the slot at which probing for a stored hash starts, in a table of `slots` slots.
 fn first_slot(stored: u128, slots: usize) -> usize {
     (((stored >> 32) * slots as u128) >> 64) as usize
 }
@@ -52,8 +53,8 @@ fn first_slot(stored: u128, slots: usize) -> usize {
 /// below 10^-14. The hash has a random seed, so clients cannot choose keys that collide.
 #[derive(Debug)]
 pub struct OffsetMap {
-    /// The lowest 32 bits have the offset relative to `base`, plus 1. The other bits have the hash. A free
-    /// slot is 0.
+    /// The lowest 32 bits of a slot hold the offset relative to `base`, plus 1, and the other bits hold the
+    /// hash. A free slot is 0.
     slots: Vec<u128>,
     hasher: KeyHasher,
     /// Offset of the first record.
@@ -68,8 +69,8 @@ pub struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// Creates a map for offsets from `first` on. The map grows to at most `max_bytes` bytes, and not beyond
-    /// what `records` records need. `load` is the maximum share of used slots
+    /// Creates a map for offsets starting at `first`. The map grows to at most `max_bytes` bytes, and no
+    /// larger than `records` records need. `load` is the maximum load factor
     /// (`log.cleaner.io.buffer.load.factor`).
     pub fn new(seed: RandomState, first: Offset, records: u64, max_bytes: usize, load: f64) -> Self {
         let load = load.clamp(0.01, 0.99);
@@ -89,7 +90,8 @@ impl OffsetMap {
         map
     }
 
-    /// Moves the keys into the next larger table. The sizes are fractions of the largest one.
+    /// Rehashes the keys into the next larger table. Each size is the maximum size divided by a power of
+    /// `GROWTH`.
     fn grow(&mut self) {
         let mut slots = self.max_slots;
         while slots / GROWTH > self.slots.len().max(FIRST_SLOTS) {
@@ -104,7 +106,7 @@ impl OffsetMap {
         }
     }
 
-    /// Returns the slot that has a stored hash, or else the free slot for it.
+    /// Returns the slot that contains a stored hash, or else the free slot where it belongs.
     #[inline]
     fn place(&self, stored: u128) -> usize {
         let mut at = first_slot(stored, self.slots.len());
@@ -124,15 +126,15 @@ impl OffsetMap {
         self.hasher.clone()
     }
 
-    /// Reads the slots of several keys. The processor fetches them from memory at the same time, so that
-    /// later calls need not wait for each one.
+    /// Touches the slots of several keys, so that the CPU loads them from memory in parallel and later
+    /// lookups do not each stall on a cache miss.
     pub fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let read = |all, key: KeyHash| all | self.slots[first_slot(key.stored(), self.slots.len())];
         std::hint::black_box(keys.fold(0, read));
     }
 
-    /// Notes that `key` has a record at `offset`. Offsets must grow. Returns false if the map is full, or if
-    /// `offset` is more than 2^32 after the first one.
+    /// Records that `key` has a record at `offset`. Offsets must be increasing. Returns false if the map is
+    /// full, or if `offset` is more than 2^32 beyond the first one.
     pub fn put(&mut self, key: KeyHash, offset: Offset) -> bool {
         if self.len == 0 {
             self.base = offset;
@@ -160,12 +162,12 @@ impl OffsetMap {
         (slot != 0).then(|| self.base + i64::from(slot as u32) - 1)
     }
 
-    /// Returns the last offset that the map covers. Records after it must stay.
+    /// Returns the last offset that the map covers. Records after it must be retained.
     pub fn latest(&self) -> Offset {
         self.latest
     }
 
-    /// Extends the covered range to `offset`, because the map has all records up to there.
+    /// Extends the covered range to `offset`. All records up to that offset must have been added.
     pub fn cover(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }

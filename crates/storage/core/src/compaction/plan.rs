@@ -48,15 +48,16 @@ pub struct CleaningLimits {
 pub struct Dirtiness {
     /// First offset after the last cleaning.
     pub first_dirty: Offset,
-    /// Base offset of the first segment that must stay as it is.
+    /// Base offset of the first segment that must not be cleaned.
     pub end: Offset,
-    /// Share of dirty bytes in all cleanable bytes, from 0 to 1.
+    /// Ratio of dirty bytes to all cleanable bytes, from 0 to 1.
     pub ratio: f64,
     /// True if the log should be cleaned now.
     pub due: bool,
 }
 
-/// Assesses a log at time `now`. Returns `None` if it has nothing to clean.
+/// Finds the dirty range of a log at time `now`, and whether it is due for cleaning. Returns `None` if there
+/// is nothing to clean.
 pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Option<Dirtiness> {
     debug_assert!(log.segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (active, sealed) = log.segments.split_last()?;
@@ -90,8 +91,9 @@ pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Optio
     Some(Dirtiness { first_dirty, end, ratio, due: waited_too_long || ratio > limits.min_dirty_ratio })
 }
 
-/// Divides the segments that begin before `to` into groups. Each group becomes one segment of at most
-/// `max_bytes` bytes, unless a single segment is larger. So compacted segments do not become ever smaller.
+/// Divides the segments that begin before `to` into groups. Each group is merged into one segment of at most
+/// `max_bytes` bytes, unless a single segment is already larger. Without merging, compacted segments would
+/// keep getting smaller.
 ///
 /// `end` is the offset after the last segment. It can be greater than `to`, because a cleaning may end within
 /// a segment.
@@ -107,7 +109,7 @@ pub fn groups(segments: &[SegmentFacts], to: Offset, end: Offset, max_bytes: u64
         while to < count {
             let next = &segments[to];
             let last_offset = segments.get(to + 1).map_or(end, |after| after.base) - 1;
-            // An offset relative to the base has 31 bits.
+            // Offsets relative to the base offset must fit into 31 bits.
             let fits = size + next.size <= max_bytes && last_offset - base <= i64::from(i32::MAX);
             if !fits {
                 break;

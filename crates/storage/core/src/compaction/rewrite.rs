@@ -1,4 +1,4 @@
-//! Decides for each batch which records stay.
+//! The two passes of a cleaning: indexing the keys, and deciding for each batch which records to retain.
 
 use std::collections::HashMap;
 
@@ -8,11 +8,11 @@ use ottla_types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 use super::{KeyHash, OffsetMap, transactions::Transactions};
 use crate::{AbortedTransaction, Marker, ProducerTable, reset_limit};
 
-/// The last record of a producer. Compaction keeps its batch, from which a start rebuilds the producer's
-/// sequence and epoch.
+/// The last record of a producer. Compaction retains its batch, because the producer's sequence and epoch are
+/// rebuilt from it during startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastRecord {
-    /// Offset of the producer's last data record. `None` if only a marker is left of the producer.
+    /// Offset of the producer's last data record. `None` if only a marker of the producer remains.
     pub offset: Option<Offset>,
     /// Producer epoch.
     pub epoch: ProducerEpoch,
@@ -31,20 +31,20 @@ impl ProducerTable {
 /// Result for one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchOutcome {
-    /// Every record stays. Copy the batch as it is.
+    /// Every record is retained, so the caller copies the batch as it is.
     Unchanged,
-    /// The batch was written anew, with this header.
+    /// The batch was rewritten, and has this header.
     Rewritten(BatchHeader),
     /// The batch is removed.
     Removed,
 }
 
-/// Numbers of records in a cleaning.
+/// Record counts of a cleaning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleaningStats {
     /// Records that were read by the second pass.
     pub records_read: u64,
-    /// Records that stayed.
+    /// Records that were retained.
     pub records_kept: u64,
     /// Records without a key. They are removed, because compaction needs a key.
     pub records_without_key: u64,
@@ -53,17 +53,18 @@ pub struct CleaningStats {
 /// State and settings of a log at the beginning of a cleaning.
 #[derive(Clone, Debug, Default)]
 pub struct CleaningFacts {
-    /// Wall clock at the beginning.
+    /// Wall-clock time at which the cleaning began.
     pub now: Millis,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// High watermark. The last batch below it stays, so that the log does not end earlier after a restart.
+    /// High watermark. The last batch below it is retained, so that the log does not end earlier after a
+    /// restart.
     pub high_watermark: Offset,
     /// Last record of each producer.
     pub last_records: HashMap<ProducerId, LastRecord>,
     /// Aborted transactions that begin before the end of the cleaning.
     pub aborted: Vec<AbortedTransaction>,
-    /// Maximum size of a record in bytes. A batch with a larger record stays as it is.
+    /// Maximum size of a record in bytes. A batch with a larger record is left unchanged.
     pub record_limit: usize,
     /// Maximum size in bytes of a record that fits into memory. If this is the lower limit, a larger record
     /// fails the cleaning.
@@ -75,7 +76,8 @@ impl CleaningFacts {
         self.record_limit.min(self.memory_limit)
     }
 
-    /// Returns `None` if a batch has a record beyond `record_limit`.
+    /// Converts the error for a record larger than `record_limit` into `None`, which means that the batch is
+    /// left unchanged.
     fn readable(&self, choice: Result<Choice, BatchError>) -> Result<Option<Choice>, BatchError> {
         match choice {
             Err(BatchError::TooLarge { .. }) if self.record_limit <= self.memory_limit => Ok(None),
@@ -84,11 +86,11 @@ impl CleaningFacts {
     }
 }
 
-/// Decision about a record.
+/// Whether a record is retained.
 enum Fate {
     Stays,
     Goes,
-    /// Stays unless its key has a later record.
+    /// The record is retained unless its key has a later record.
     StaysIfLast(KeyHash, Offset),
 }
 
@@ -121,7 +123,7 @@ pub struct Cleaning {
 }
 
 impl Cleaning {
-    /// Begins a cleaning whose dirty part begins at `first_dirty`.
+    /// Begins a cleaning of a log that is dirty from `first_dirty` on.
     pub fn new(map: OffsetMap, first_dirty: Offset, facts: CleaningFacts) -> Self {
         let indexed = Transactions::new(facts.aborted.clone());
         let cleaned = Transactions::new(facts.aborted.clone());
@@ -141,11 +143,12 @@ impl Cleaning {
         }
     }
 
-    /// Notes the keys of a batch. `payload` is the batch without its header. Returns false if the map is
-    /// full. The cleaning then ends at the last noted record, and the next cleaning continues.
+    /// Adds the keys of a batch to the offset map. `payload` is the batch without its header. Returns false
+    /// if the map is full, in which case the cleaning ends at the last indexed record and the next cleaning
+    /// continues from there.
     ///
     /// # Errors
-    /// [`BatchError`] if the batch is damaged, or has a record that does not fit into memory.
+    /// [`BatchError`] if the batch is corrupt, or has a record that does not fit into memory.
     pub fn index(&mut self, header: &BatchHeader, payload: &[u8]) -> Result<bool, BatchError> {
         if header.next_offset() <= self.first_dirty {
             return Ok(true);
@@ -159,7 +162,8 @@ impl Cleaning {
             let first = self.first_dirty;
             let note = |record: &RecordView<'_>| {
                 let key = record.key?;
-                // A mirror does not check the records within the batches of its source.
+                // A record's offset may lie outside its batch, because a mirror does not validate the records
+                // in the batches that it replicates.
                 (first..=header.last_offset())
                     .contains(&record.offset)
                     .then(|| (hasher.hash(key), record.offset))
@@ -179,7 +183,8 @@ impl Cleaning {
         Ok(room)
     }
 
-    /// Notes that all batches before `offset` were indexed. Later segments may begin after a gap.
+    /// Records that all batches before `offset` have been indexed. This is needed because the next segment
+    /// may begin after a gap.
     pub fn cover(&mut self, offset: Offset) {
         self.map.cover(offset - 1);
     }
@@ -199,38 +204,39 @@ impl Cleaning {
         self.map.len()
     }
 
-    /// Returns the numbers of records so far.
+    /// Returns the record counts so far.
     pub fn stats(&self) -> CleaningStats {
         self.stats
     }
 
-    /// Takes the first offsets of aborted transactions that have no batches any more. Remove these
-    /// transactions from the producer table before the cleaned segments replace the old ones. Otherwise,
-    /// consumers would look for markers that are gone.
+    /// Takes the first offsets of the aborted transactions that no longer have any batches. The caller must
+    /// remove these transactions from the producer table before the cleaned segments replace the old ones,
+    /// because consumers would otherwise look for markers that no longer exist.
     pub fn take_aborted_without_batches(&mut self) -> Vec<Offset> {
         std::mem::take(&mut self.cleaned.without_batches)
     }
 
-    /// Lets [`clean`](Self::clean) begin again at the first batch of the log, after retention has deleted
-    /// segments. The keys stay known.
+    /// Resets the second pass, so that [`clean`](Self::clean) can start again at the first batch of the log
+    /// after retention has deleted segments. The offset map is kept.
     pub fn rewind(&mut self) {
         self.cleaned = Transactions::new(self.facts.aborted.clone());
         self.epoch = None;
     }
 
-    /// Keeps all later tombstones and markers. Records that they refer to may still exist: in a segment that
-    /// the cleaning skips, or on a replica that is not in sync.
+    /// Retains all tombstones and transaction markers from now on. Use this if the records that they refer to
+    /// may still exist, either in a segment that the cleaning skips or on a replica that is not in sync.
     ///
-    /// The first header of each leader epoch stays, too. A replica that copies this log learns the epochs
-    /// from it, and must later tell the absent replica where their logs diverge (KIP-101).
+    /// The header of the first batch of each leader epoch is also retained. A replica that replicates this
+    /// log learns the epochs from these headers, and may later have to tell the out-of-sync replica where
+    /// their logs diverge (KIP-101).
     pub fn keep_deletions(&mut self) {
         self.keeps_deletions = true;
     }
 
-    /// Decides which records of a batch stay. Appends the batch to `out` if it changes.
+    /// Decides which records of a batch to retain. If the batch is rewritten, appends the new batch to `out`.
     ///
     /// # Errors
-    /// [`BatchError`] if the batch is damaged, or has a record that does not fit into memory.
+    /// [`BatchError`] if the batch is corrupt, or has a record that does not fit into memory.
     pub fn clean(
         &mut self,
         header: &BatchHeader,
@@ -262,7 +268,8 @@ impl Cleaning {
                 stats.records_without_key += 1;
                 Fate::Goes
             }
-            // After an unread batch, tombstones stay: the batch may have an older value of the key.
+            // Once a batch was too large to read, tombstones are retained, because that batch may contain an
+            // older value of the key.
             Some(_) if record.value.is_none() && past_horizon && !*has_unread => Fate::Goes,
             Some(key) => Fate::StaysIfLast(hasher.hash(key), record.offset),
         };
@@ -290,8 +297,8 @@ impl Cleaning {
         filter.write(header, payload, limit, horizon, out).map(BatchOutcome::Rewritten)
     }
 
-    /// Removes a batch of which no record stays. Keeps its header on request, if the batch is the producer's
-    /// last one, or if it ends at the high watermark.
+    /// Removes a batch in which no record is retained. Its header is kept as an empty batch if `keeps_header`
+    /// is set, if it is the producer's last batch, or if it ends at the high watermark.
     fn without_records(&self, header: &BatchHeader, keeps_header: bool, out: &mut Vec<u8>) -> BatchOutcome {
         let last =
             if header.has_producer_id() { self.facts.last_records.get(&header.producer_id) } else { None };
@@ -306,12 +313,13 @@ impl Cleaning {
         }
     }
 
-    /// True if a control batch is a marker whose transaction has no batches any more.
+    /// True if a control batch is a marker whose transaction no longer has any batches.
     fn is_obsolete_marker(&mut self, header: &BatchHeader, payload: &[u8]) -> Result<bool, BatchError> {
         if header.records_count == 0 {
             return Ok(true);
         }
-        // Batches of the producers that this marker resets can stay forever.
+        // A producer reset marker never becomes obsolete, because batches of the producers that it resets can
+        // stay in the log forever.
         if reset_limit(header.producer_id, header.producer_epoch).is_some() {
             return Ok(false);
         }

@@ -1,4 +1,5 @@
-//! Transactions that a pass through the log has seen. They decide whether aborted batches and markers stay.
+//! Tracks transactions during a pass through the log, to decide which aborted batches and markers can be
+//! removed.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,7 +7,7 @@ use ottla_types::{Offset, ProducerId};
 
 use crate::{AbortedTransaction, Marker};
 
-/// Transactions of one pass through the log, in the order of their batches.
+/// The transaction state of one pass through the log. Batches must be reported in offset order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transactions {
     /// Aborted transactions that begin later in the log, in reverse order.

@@ -1,4 +1,5 @@
-//! Finds the aborted batches of a read. The broker does that for share groups.
+//! Identifies the aborted batches in the result of a read. For share groups, the broker does this instead of
+//! the consumer.
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use super::AbortedTransaction;
 pub struct AbortedBatches(Vec<AbortedTransaction>);
 
 impl AbortedBatches {
-    /// Takes the transactions in any order.
+    /// Builds the lookup from transactions in any order.
     #[must_use]
     pub fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
         aborted.sort_unstable_by_key(|one| (one.producer_id, one.last_offset));

@@ -40,7 +40,7 @@ pub struct ProducerState {
     pub(super) coordinator_epoch: i32,
     pub(super) last_append: Millis,
     pub(super) transaction_start: Option<Offset>,
-    /// The remembered batches, oldest first. Only the first `held` ones are valid.
+    /// The most recent batches, oldest first. Only the first `held` entries are valid.
     batches: [SentBatch; RETAINED],
     held: u8,
 }
@@ -97,7 +97,7 @@ impl ProducerState {
         &self.batches[..usize::from(self.held)]
     }
 
-    /// Finds an earlier copy of `batch` among the last five batches of this epoch.
+    /// Looks for a duplicate of `batch` among the last five batches of this epoch.
     pub(super) fn find(&self, batch: &BatchInfo) -> Option<Verdict> {
         if batch.epoch != self.epoch {
             return None;
@@ -125,11 +125,11 @@ impl ProducerState {
         }
     }
 
-    /// Checks a marker whose epoch is not old.
+    /// Validates a marker that has already passed the producer epoch check.
     ///
-    /// From `transaction.version` 2 on, a marker has a higher epoch than the data of its transaction. So a
-    /// marker with the epoch of the open transaction belongs to the previous transaction, and came late
-    /// (KIP-1228).
+    /// With `transaction.version` 2 or later, a marker has a higher epoch than the data of its transaction. A
+    /// marker with the same epoch as the open transaction is therefore a late marker of the previous
+    /// transaction (KIP-1228).
     pub(super) fn check_marker(
         &self,
         marker: &BatchInfo,
@@ -137,7 +137,7 @@ impl ProducerState {
         transaction_version: i16,
     ) -> Result<(), ProducerRefusal> {
         let is_open = self.transaction_start.is_some() && marker.epoch == self.epoch;
-        // The greatest epoch cannot be raised, so its marker has the epoch of the data.
+        // The maximum epoch cannot be bumped, so in that case the marker has the same epoch as the data.
         if transaction_version >= 2 && is_open && marker.epoch != ProducerEpoch::MAX {
             return Err(self.old_epoch(marker));
         }

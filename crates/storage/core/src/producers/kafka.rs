@@ -1,4 +1,5 @@
-//! The producer table in the format of Kafka's `.snapshot` files. Remote segments carry it (KIP-405).
+//! Encodes and decodes the producer table in the format of Kafka's `.snapshot` files, which are stored with
+//! remote segments (KIP-405).
 //!
 //! Numbers are big-endian. An `i16` version and the `u32` CRC-32C of the rest precede a `u32` count of
 //! producers. Each has `i64` id, `i16` epoch, `i32` last sequence, `i64` last offset, `i32` offset delta,
@@ -20,7 +21,8 @@ const CRC_FROM: usize = 2 + 4;
 const ENTRY: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
 impl ProducerTable {
-    /// Encodes the producers for Kafka. Each keeps only its last batch. Ended transactions are left out.
+    /// Encodes the producers in Kafka's format, which has only the last batch of each producer and no
+    /// completed transactions.
     pub fn kafka_snapshot(&self) -> Bytes {
         let mut out = Vec::with_capacity(CRC_FROM + 4 + self.len() * ENTRY);
         out.put_i16(VERSION);
@@ -41,7 +43,8 @@ impl ProducerTable {
         out.into()
     }
 
-    /// Decodes a snapshot of Kafka. A producer's timestamp also becomes the time of its last append.
+    /// Decodes a snapshot in Kafka's format. A producer's timestamp is also used as the time of its last
+    /// append.
     ///
     /// # Errors
     /// [`SnapshotError`] if the version is unknown, or the checksum, the length or a producer is wrong.
@@ -68,7 +71,7 @@ impl ProducerTable {
             if let Some(first) = producer.transaction_start {
                 table.transactions.begin(id, first);
             }
-            // A second entry would leave a transaction open that no marker ends.
+            // Reject a duplicate producer id, which would leave a transaction open that no marker ends.
             if !table.producers.insert(id, &producer) {
                 return Err(SnapshotError::Damaged);
             }
@@ -77,7 +80,7 @@ impl ProducerTable {
     }
 }
 
-/// Reads one producer. `None` if its batch is impossible.
+/// Reads one producer. Returns `None` if its batch is invalid.
 fn read_producer(entry: &[u8; ENTRY]) -> Option<(ProducerId, ProducerState)> {
     let mut from = &entry[..];
     let id = from.get_i64();
@@ -93,7 +96,7 @@ fn read_producer(entry: &[u8; ENTRY]) -> Option<(ProducerId, ProducerState)> {
         if offset_delta < 0 {
             return None;
         }
-        // Sequences continue with 0 after `i32::MAX`. Batches of coordinators may have none.
+        // Sequences wrap to 0 after `i32::MAX`. Batches written by a coordinator may have no sequence.
         let first_sequence =
             if last_sequence < 0 { last_sequence } else { (last_sequence - offset_delta) & i32::MAX };
         producer.remember(SentBatch { first_sequence, last_sequence, last_offset, offset_delta, timestamp });

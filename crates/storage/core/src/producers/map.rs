@@ -1,6 +1,8 @@
-//! Producers by id, in sorted blocks of [packed](super::packed) entries.
+//! A compact map from producer id to producer state, stored as sorted blocks of [packed](super::packed)
+//! entries.
 //!
-//! A hash map of whole states would need ten times the memory, and would copy all of it to grow.
+//! A hash map of unpacked states would need ten times as much memory, and would have to copy all of it when
+//! it grows.
 
 use std::{collections::BTreeMap, fmt, ops::Range};
 
@@ -11,11 +13,12 @@ use super::{
     packed::{self, Base, Packed},
 };
 
-/// Size in bytes from which a higher id begins a new block. A block of twice this size is split.
+/// Size in bytes at which a block counts as full, so that an id beyond its last one starts a new block. A
+/// block that reaches twice this size is split.
 const FULL: usize = 384;
 /// Blocks grow in steps of this many bytes.
 const STEP: usize = 32;
-/// Memory of a block beside its entries, in bytes.
+/// Memory overhead of a block in addition to its entries, in bytes.
 const BLOCK_OVERHEAD: usize = 144;
 
 /// Entries in the order of their ids. Never empty.
@@ -38,7 +41,8 @@ impl Block {
         Some(block)
     }
 
-    /// Returns the place of an entry. It is empty if the id is missing.
+    /// Returns the byte range of an entry. If the id is missing, returns an empty range at its insertion
+    /// point.
     fn find(&self, id: ProducerId) -> Range<usize> {
         let len = self.bytes.len();
         let mut rest = if id > self.last { &[][..] } else { &self.bytes[..] };
@@ -82,7 +86,8 @@ impl Block {
         self.last = self.last.max(id);
     }
 
-    /// Returns the size of the entries in whole steps. So most changes of an entry leave it as it is.
+    /// Returns the size of the entries, rounded up to a multiple of `STEP`, so that most updates of an entry
+    /// do not change it.
     fn size(&self) -> usize {
         self.bytes.len().next_multiple_of(STEP)
     }
@@ -91,7 +96,7 @@ impl Block {
 /// The producers of a partition.
 #[derive(Clone, Default)]
 pub(super) struct ProducerMap {
-    /// A key is at most the first id of its block, and above all ids of earlier blocks.
+    /// The key of a block is at most its first id, and greater than all ids in earlier blocks.
     blocks: BTreeMap<ProducerId, Block>,
     len: usize,
     /// Sum of [`Block::size`].
@@ -169,7 +174,7 @@ impl ProducerMap {
                 self.size += block.size();
                 self.blocks.insert(key, block);
             } else {
-                // The rest joins the previous block, if that has room.
+                // The remaining entries are merged into the previous block, unless that is full.
                 for (id, state) in &entries {
                     self.insert(*id, state);
                 }

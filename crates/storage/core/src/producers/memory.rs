@@ -1,10 +1,12 @@
-//! Counts the memory of producers, and frees it when the node is short of memory (ADR 0054).
+//! Accounts for the memory of producer state, and expires producers early when the node is short of memory
+//! (ADR 0054).
 
 use ottla_types::{Millis, Offset};
 
 use super::{ProducerState, ProducerTable};
 
-/// Bytes that a producer counts at least. This leaves room for its later batches, which cannot be refused.
+/// Minimum number of bytes that are charged for a producer. This reserves space for its later batches, which
+/// cannot be rejected for lack of memory.
 pub const PRODUCER_BYTES: usize = 96;
 /// Number of snapshots that a log keeps in memory.
 const SNAPSHOTS: usize = 2;
@@ -15,22 +17,24 @@ pub(super) fn is_idle(producer: &ProducerState, now: Millis, idle_ms: i64) -> bo
 }
 
 impl ProducerTable {
-    /// Returns the bytes that the producers count in the node's memory budget, with their snapshots.
+    /// Returns the bytes that the producers and their snapshots are charged in the node's memory budget.
     pub fn memory(&self) -> usize {
         let taken = self.producers.memory() + SNAPSHOTS * self.producers.size();
         taken.max(self.len() * PRODUCER_BYTES)
     }
 
-    /// True if the table has grown by an eighth since the last search for idle producers. Searching only then
-    /// keeps the cost of each new producer constant.
+    /// True if the table has grown by an eighth since the last scan for idle producers. Scanning only then
+    /// keeps the amortized cost per new producer constant.
     pub fn has_grown(&self) -> bool {
         self.len() > self.searched_len + self.searched_len / 8
     }
 
-    /// Removes the producers in the older half that were idle for `idle_ms`. Returns true if there were any.
+    /// Removes those producers in the older half of the table that have been idle for `idle_ms`. Returns true
+    /// if any were removed.
     ///
-    /// Offsets decide which half is older. A table from the log knows only the timestamps that clients have
-    /// chosen, so a producer with old timestamps may look idle while it still retries its last batch.
+    /// The older half is determined by offset, because timestamps are unreliable: a table that was rebuilt
+    /// from the log knows only the timestamps that clients have chosen, so a producer may look idle while it
+    /// is still retrying its last batch.
     pub fn expire_oldest(&mut self, now: Millis, idle_ms: i64) -> bool {
         let age = |state: &ProducerState| state.last_offset().unwrap_or(Offset::MIN);
         let closed = self.iter().filter(|(_, state)| state.transaction_start().is_none());

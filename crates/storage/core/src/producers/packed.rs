@@ -1,8 +1,9 @@
-//! Packs the state of one producer into a few bytes, for memory and snapshots.
+//! A compact encoding of one producer's state, used both in memory and in snapshots.
 //!
-//! An entry has the producer id, the length of the rest (`u8`), and flags (`u8`). The low bits of the flags
-//! count the batches. Then come the last append, the optional fields, and the batches. Each number is a
-//! zigzag varint of its difference from a similar number. A producer with one batch needs about 12 bytes.
+//! An entry begins with the producer id, the length of the remainder (`u8`), and flags (`u8`) whose low bits
+//! hold the number of batches. These are followed by the time of the last append, the optional fields, and
+//! the batches. Each number is delta-encoded, as a zigzag varint of its difference from a value that is
+//! likely to be close. A producer with one batch takes about 12 bytes.
 
 use ottla_types::{Millis, Offset, ProducerId};
 
@@ -10,14 +11,14 @@ use super::entry::{ProducerState, SentBatch};
 
 /// Maximum size of an entry in bytes, with the largest differences.
 const MAX_ENTRY: usize = 224;
-/// Bits of the flags that count the batches.
+/// The bits of the flags that hold the number of batches.
 const BATCHES: u8 = 0b111;
 /// Flag: the producer epoch and the coordinator epoch follow. Otherwise they are 0 and -1.
 const EPOCHS: u8 = 1 << 3;
 /// Flag: the first offset of the open transaction follows.
 const TRANSACTION: u8 = 1 << 4;
 
-/// The numbers from which those of an entry are counted.
+/// The reference values against which an entry is delta-encoded.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Base {
     id: ProducerId,
@@ -86,7 +87,7 @@ impl Packed {
     }
 }
 
-/// Returns the numbers from which those of the first batch are counted.
+/// Returns the reference values against which the first batch is delta-encoded.
 fn before_first(base: Base, last_append: Millis) -> SentBatch {
     SentBatch { last_offset: base.offset, timestamp: last_append, ..SentBatch::default() }
 }
@@ -111,7 +112,8 @@ fn take_i32(from: &mut &[u8], similar: i32) -> Option<i32> {
     take(from, similar.into())?.try_into().ok()
 }
 
-/// Removes the first entry. Returns its id, and the bytes for [`unpack`]. `None` at the end, or after damage.
+/// Consumes the first entry, and returns its id and the bytes for [`unpack`]. Returns `None` at the end of
+/// the input, or if it is corrupt.
 pub(super) fn next<'a>(from: &mut &'a [u8], base: Base) -> Option<(ProducerId, &'a [u8])> {
     let id = take(from, base.id)?;
     let (len, rest) = from.split_first()?;
@@ -120,7 +122,7 @@ pub(super) fn next<'a>(from: &mut &'a [u8], base: Base) -> Option<(ProducerId, &
     Some((id, body))
 }
 
-/// Decodes an entry. `None` if it is damaged.
+/// Decodes an entry. Returns `None` if it is corrupt.
 pub(super) fn unpack(body: &[u8], base: Base) -> Option<ProducerState> {
     let (flags, mut rest) = body.split_first()?;
     let from = &mut rest;

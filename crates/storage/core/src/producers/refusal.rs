@@ -5,7 +5,7 @@ use ottla_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence};
 /// Reason why the producer rules refuse a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerRefusal {
-    /// The batch does not follow the last one.
+    /// The sequence of the batch does not follow that of the last batch.
     #[error(
         "Out of order sequence number for producer {producer_id} at offset {offset}: {sequence} (incoming seq. number), \
          {last} (current end sequence number)"
@@ -33,7 +33,7 @@ pub enum ProducerRefusal {
         /// Offset at which the batch would have been appended.
         offset: Offset,
     },
-    /// The first batch of a new epoch has another sequence than 0.
+    /// The first batch of a new epoch has a sequence other than 0.
     #[error(
         "Invalid sequence number for new epoch of producer {producer_id} at offset {offset}: {epoch} (request epoch), \
          {sequence} (seq. number), {current} (current producer epoch)"
@@ -65,7 +65,7 @@ pub enum ProducerRefusal {
         /// Offset at which the batch would have been appended.
         offset: Offset,
     },
-    /// Another transaction coordinator has written a marker for the producer.
+    /// A newer transaction coordinator has already written a marker for the producer.
     #[error(
         "Invalid coordinator epoch for producer {producer_id} at offset {offset}: {epoch} (zombie), {current} (current)"
     )]

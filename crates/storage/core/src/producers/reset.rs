@@ -1,6 +1,8 @@
-//! The marker after which all replicas forget the producers below an id (docs/adr/0079).
+//! The producer reset marker, which makes all replicas forget the producers below a given id (docs/adr/0079).
 //!
-//! It is the abort marker of a producer that no cluster has issued, so Kafka and clients ignore it.
+//! The producer ids in a mirror topic come from the source cluster, and can collide with ids that this
+//! cluster issued earlier. The cutover therefore ends with this marker. It is encoded as an abort marker of a
+//! reserved producer id that no cluster issues, so Kafka and clients ignore it.
 
 use ottla_types::{ProducerEpoch, ProducerId};
 
@@ -8,15 +10,15 @@ use super::ProducerTable;
 
 /// The high bits of the marker's producer id.
 const TAG: ProducerId = 0x4f40 << 48;
-/// The low bits, which have the first id that stays.
+/// Mask for the low bits, which hold the lowest producer id that is not reset.
 const LIMIT: ProducerId = (1 << 54) - 1;
 
-/// Returns the producer of the marker that resets the ids below `limit`.
+/// Returns the producer id and epoch of the marker that resets all ids below `limit`.
 pub fn resetting(limit: ProducerId) -> (ProducerId, ProducerEpoch) {
     (TAG | limit.clamp(0, LIMIT), ProducerEpoch::MAX)
 }
 
-/// Returns the first id that stays, if a marker of this producer resets the others.
+/// If this producer id and epoch are those of a reset marker, returns the lowest id that is not reset.
 pub fn reset_limit(id: ProducerId, epoch: ProducerEpoch) -> Option<ProducerId> {
     (id & !LIMIT == TAG && epoch == ProducerEpoch::MAX).then_some(id & LIMIT)
 }

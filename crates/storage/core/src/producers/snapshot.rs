@@ -1,4 +1,4 @@
-//! Encodes the producer table, so that a start does not have to read the whole log.
+//! Snapshots of the producer table, which save startup from reading the whole log.
 //!
 //! The format is version 2, with big-endian numbers:
 //! - `u8` version
@@ -27,8 +27,8 @@ pub enum SnapshotError {
     /// The snapshot has an unknown version.
     #[error("producer snapshot of unknown version {0}")]
     Version(u8),
-    /// The length does not match the counts in the snapshot.
-    #[error("producer snapshot is damaged")]
+    /// The snapshot is malformed. For example, its length does not match the counts in it.
+    #[error("producer snapshot is corrupt")]
     Damaged,
 }
 
@@ -38,7 +38,7 @@ impl ProducerTable {
         self.producers.size() + self.transactions.aborted.len() * ABORTED
     }
 
-    /// Encodes the whole table. Equal tables have equal bytes.
+    /// Encodes the whole table. Equal tables produce identical bytes.
     pub fn snapshot(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64 + self.snapshot_size());
         out.put_u8(VERSION);
@@ -67,7 +67,8 @@ impl ProducerTable {
     /// Decodes the result of [`snapshot`](Self::snapshot).
     ///
     /// # Errors
-    /// [`SnapshotError`] if the bytes are no snapshot of a known version. Damaged counts reserve no memory.
+    /// [`SnapshotError`] if the bytes are not a valid snapshot of a known version. A corrupt count cannot
+    /// cause a large allocation.
     pub fn from_snapshot(mut bytes: &[u8]) -> Result<Self, SnapshotError> {
         match bytes.try_get_u8() {
             Ok(VERSION) => {}

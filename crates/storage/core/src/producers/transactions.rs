@@ -1,11 +1,13 @@
-//! Transactions of one partition: the open ones, the aborted ones, and the limit of the last stable offset.
+//! Tracks the open and aborted transactions of one partition, and the first unstable offset, which limits the
+//! last stable offset.
 
 use std::collections::BTreeMap;
 
 use ottla_types::{Offset, ProducerId};
 
-/// Maximum number of ended transactions above the high watermark. Beyond it, the oldest ones count as one, so
-/// the last stable offset waits for all of them. A start that reads a whole log has that many.
+/// Maximum number of completed transactions above the high watermark that are tracked individually. Beyond
+/// it, the oldest ones are merged into one entry, so the last stable offset waits for all of them. The limit
+/// can be reached when startup replays a whole log.
 const MAX_UNREPLICATED: usize = 1024;
 
 /// The outcome of a transaction, as in the key of its control record.
@@ -49,7 +51,7 @@ pub struct AbortedTransaction {
     /// Offset of its marker.
     pub last_offset: Offset,
     /// Last stable offset after the marker was written. Transactions that end later have no records below
-    /// this offset. So a Fetch that ends here or earlier can stop its search for aborted transactions.
+    /// this offset, so a Fetch that ends at or before it can stop searching for aborted transactions.
     pub last_stable_offset: Offset,
 }
 

@@ -3,51 +3,54 @@
 use bytes::{Buf, BufMut};
 use ottla_types::Offset;
 
-/// The reason why a replica is broken. It stays so until it has caught up with a leader, or is elected.
+/// The reason why a replica is incomplete. It stays incomplete until it has caught up with a leader, or is
+/// elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Only the oldest segments are gone, as after an operator has deleted them to free space.
+    /// Only the oldest segments are missing, for example because an operator has deleted them to free space.
     Start {
         /// The first offset on disk before the loss.
         former_start: Offset,
     },
-    /// The log is a true prefix of the partition, as on a new disk or during a refill.
+    /// The log is a valid prefix of the partition but lacks its end, as on a new disk or during a resync.
     End,
-    /// The files contradict their checkpoint. They stay unchanged, and an empty log stands in for them.
+    /// The segment files contradict their checkpoint. They are left unchanged, and an empty log is used in
+    /// their place.
     Closed {
         /// The offset after the last batch in the files.
         end: Offset,
         /// The number of offsets that are missing between the files.
         missing: Offset,
     },
-    /// An operator has given up the missing records, and empty batches have taken their place.
+    /// An operator has accepted the loss of the missing records, and empty batches have taken their place.
     Salvaged {
         /// The first offset on disk before the loss, if the oldest segments are gone, too.
         former_start: Option<Offset>,
-        /// The first offset at which the log may differ from those of other replicas. It is `Offset::MAX` for
-        /// a log that lacks both its start and its end, and that no operator has accepted.
+        /// The first offset at which the log may differ from those of other replicas. The special value
+        /// `Offset::MAX` denotes a log that lacks both its start and its end, and whose loss no operator has
+        /// accepted.
         gap: Offset,
     },
 }
 
 impl Loss {
-    /// Combines the stored loss with the one that a start has found, for a log that begins at `log_start`.
+    /// Combines the stored loss with the one found during startup, for a log that begins at `log_start`.
     pub fn merge(stored: Option<Self>, found: Option<Self>, log_start: Offset) -> Option<Self> {
         match (stored, found) {
             (None | Some(Self::Closed { .. }), _) | (_, Some(Self::Closed { .. })) => found,
-            // A log that lacks both its start and its end is no prefix of the partition.
+            // A log that lacks both its start and its end is not a prefix of the partition.
             (Some(Self::End | Self::Salvaged { .. }), Some(Self::Start { former_start }))
             | (Some(Self::Start { former_start }), Some(Self::End)) => {
                 Some(Self::salvaged(stored, Some(former_start), Offset::MAX))
             }
             (Some(Self::Salvaged { .. } | Self::End), _) => stored,
-            // The loss is over if the operator has put all files back.
+            // The loss is resolved if the operator has restored all files.
             (Some(Self::Start { former_start }), _) if log_start <= former_start => None,
             (Some(Self::Start { .. }), _) => stored,
         }
     }
 
-    /// Returns the loss of a log after an operator has given up records from `gap` on.
+    /// Returns the loss of a log after an operator has accepted that records from `gap` on are missing.
     pub fn salvaged(earlier: Option<Self>, former_start: Option<Offset>, gap: Offset) -> Self {
         let former_start = earlier.and_then(Self::former_start).or(former_start);
         Self::Salvaged { former_start, gap: earlier.and_then(Self::gap).map_or(gap, |first| first.min(gap)) }
@@ -62,12 +65,12 @@ impl Loss {
         }
     }
 
-    /// Returns the first offset that a salvage has given up.
+    /// Returns the first offset that a salvage has discarded.
     pub fn gap(self) -> Option<Offset> {
         if let Self::Salvaged { gap, .. } = self { Some(gap) } else { None }
     }
 
-    /// True if the log is closed.
+    /// True if the log cannot be opened, because its files contradict their checkpoint.
     pub fn is_closed(self) -> bool {
         matches!(self, Self::Closed { .. })
     }
@@ -77,8 +80,9 @@ impl Loss {
         matches!(self, Self::End | Self::Salvaged { gap: Offset::MAX, .. })
     }
 
-    /// True if the replica must withdraw, so that not even Kafka's controllers elect it. The only replica of
-    /// a partition has nothing to wait for, unless its log is closed.
+    /// True if the replica must leave the ISR and mark itself ineligible, so that not even a Kafka controller
+    /// elects it. The only replica of a partition has no other replica to wait for, so it does this only if
+    /// its log is closed.
     pub fn must_withdraw(self, replicas: usize) -> bool {
         self.is_closed() || (self.lacks_end() && replicas > 1)
     }

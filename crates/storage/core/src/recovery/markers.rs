@@ -1,6 +1,9 @@
-//! Substitutes for the markers in a gap that a salvage fills (docs/adr/0081).
+//! Synthesizes the transaction markers that may have been lost in a gap that a salvage fills (docs/adr/0081).
 //!
-//! Without its marker, a transaction would get the outcome of the producer's next one.
+//! Without its commit or abort marker, a transaction would take on the outcome of the producer's next
+//! transaction. A pass through the log therefore finds the transactions that are open at the start of each
+//! gap, and places synthetic markers at the gap's last offsets. A marker gets the outcome from the replica's
+//! producer snapshot if that is known, and otherwise aborts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,18 +15,19 @@ use ottla_types::{LeaderEpoch, Millis, NO_PRODUCER_ID, Offset, ProducerEpoch, Pr
 
 use crate::{AbortedTransaction, BatchInfo, Marker, ProducerTable, TransactionEnd, marker};
 
-/// The outcomes that a replica has stored before the loss. The default knows none.
+/// The transaction outcomes that a replica had stored before the loss. The default value contains none.
 #[derive(Clone, Debug, Default)]
 pub struct Outcomes {
     /// The snapshot covers all batches before this offset.
     pub end: Offset,
     /// The snapshot of the producers.
     pub producers: ProducerTable,
-    /// The aborted transactions at [`LostMarkers::offsets`] that the snapshot has left to the store.
+    /// The aborted transactions at [`LostMarkers::offsets`] that are in the index store instead of the
+    /// snapshot.
     pub stored: Vec<AbortedTransaction>,
 }
 
-/// A marker for a gap.
+/// A synthetic transaction marker that is written into a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Substitute {
     /// Its offset and producer.
@@ -34,8 +38,8 @@ pub struct Substitute {
     pub is_guess: bool,
 }
 
-/// Returns the batches that take the place of a gap: one without records, followed by the `markers`. The gap
-/// must have at most [`i32::MAX`] offsets.
+/// Returns the batches that fill a gap: an empty placeholder batch, followed by the `markers`. The gap must
+/// span at most [`i32::MAX`] offsets.
 pub fn filler(gap: &Range<Offset>, markers: &[Substitute], leader_epoch: LeaderEpoch) -> Vec<Stamped> {
     let free = markers.first().map_or(gap.end, |first| first.batch.base_offset) - gap.start;
     let empty = (free > 0).then(|| (gap.start, BatchBuilder::new(0).last_offset(free - 1).build()));
@@ -51,13 +55,13 @@ pub fn filler(gap: &Range<Offset>, markers: &[Substitute], leader_epoch: LeaderE
 /// Result of [`LostMarkers::decide`].
 #[derive(Debug, Default)]
 pub struct Substitutes {
-    /// The markers of each gap. They take its last offsets.
+    /// The synthetic markers for each gap, which occupy its last offsets.
     pub by_gap: Vec<Vec<Substitute>>,
-    /// Producers with a transaction that needs a marker, for which no offset is left.
+    /// Producers with a transaction that needs a marker, but for which the gap has no offset left.
     pub undecided: BTreeSet<ProducerId>,
 }
 
-/// The last remaining batch of a transaction without a marker.
+/// A transaction that has no marker yet, described by its last surviving batch.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     epoch: ProducerEpoch,
@@ -67,7 +71,8 @@ struct Open {
     next: Option<(Marker, ProducerEpoch)>,
 }
 
-/// Reason for a substitute. If the gap is too small for all, the earlier reasons win.
+/// Why a transaction needs a synthetic marker. If the gap is too small for all markers, the variants listed
+/// first take priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Aborted,
@@ -79,7 +84,7 @@ enum Need {
     Contradicted,
     /// The transaction was committed, and no marker follows.
     Committed,
-    /// The next marker seems to have the same outcome. But a damaged one may come first.
+    /// The next marker appears to have the same outcome, but a corrupt marker may precede it.
     Precaution,
 }
 
@@ -88,7 +93,8 @@ impl Open {
         Self { epoch, offset, timestamp, next: None }
     }
 
-    /// Returns the stored outcome, and the reason for a marker. `None` if the transaction outlasts the gap.
+    /// Returns the stored outcome, if any, and the reason for a synthetic marker. Returns `None` if the
+    /// transaction continues beyond the gap.
     fn judge(&self, id: ProducerId, gap_end: Offset, known: &Outcomes) -> Option<(Option<Marker>, Need)> {
         let has_batch = |one: &AbortedTransaction| {
             one.producer_id == id && (one.first_offset..one.last_offset).contains(&self.offset)
@@ -145,7 +151,8 @@ pub struct LostMarkers {
 }
 
 impl LostMarkers {
-    /// Begins the pass. `producers` are those before the local log. The gaps must ascend.
+    /// Begins the pass. `producers` is the state at the start of the local log. The gaps must be in ascending
+    /// order.
     pub fn new(producers: &ProducerTable, gaps: impl IntoIterator<Item = Range<Offset>>) -> Self {
         let open = producers.iter().filter_map(|(id, one)| {
             let offset = one.transaction_start()?;
@@ -155,7 +162,7 @@ impl LostMarkers {
         Self { gaps, open: open.collect(), at_gaps: Vec::new() }
     }
 
-    /// Notes the next batch. `end` is present if it is a marker.
+    /// Processes the next batch. `end` is set if the batch is a marker.
     pub fn record(&mut self, batch: &BatchInfo, end: Option<TransactionEnd>) {
         self.reach(batch.base_offset);
         let BatchInfo { producer_id: id, epoch, .. } = *batch;
@@ -175,14 +182,15 @@ impl LostMarkers {
         }
     }
 
-    /// Returns an offset of each transaction that may need a marker. The pass must have the batches before
-    /// the last gap. Later ones are needed only if there is such a transaction.
+    /// Returns one offset from each transaction that may need a marker. All batches before the last gap must
+    /// have been recorded. Later batches are needed only if the result is not empty.
     pub fn offsets(&mut self) -> BTreeSet<Offset> {
         self.reach(Offset::MAX);
         self.at_gaps.iter().flat_map(BTreeMap::values).map(|open| open.offset).collect()
     }
 
-    /// Ends the pass. A transaction gets its stored outcome, or else an abort.
+    /// Ends the pass, and returns the synthetic markers. Each transaction gets its stored outcome, or an
+    /// abort if that is unknown.
     pub fn decide(mut self, known: &Outcomes) -> Substitutes {
         self.reach(Offset::MAX);
         let mut by_gap = Vec::new();

@@ -1,4 +1,4 @@
-//! Tests of the judgement about a log.
+//! Tests of `judge`: where a log ends after a restart, and which loss it has.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Producers whose memory is freed before their expiry.
+//! Early expiry of producers, which frees their memory.
 
 use ottla_storage_core::{BatchInfo, Origin, ProducerTable, Verdict};
 use ottla_types::Millis;
@@ -30,7 +30,7 @@ fn expires_only_idle_producers_of_the_older_half() {
     let mut table = ProducerTable::default();
     table.record(&BatchInfo { transactional: true, ..batch(0, 0, 0) }, Millis(0));
     (1..8).for_each(|id| table.record(&batch(id, 0, id), Millis(id)));
-    // A start has read this batch from the log.
+    // This batch was replayed from the log during startup, so its append time is the client's timestamp.
     table.record(&batch(8, 0, 8), Millis(-1000));
     assert!(!table.expire_oldest(Millis(RETRY_MS), RETRY_MS));
     assert!(table.expire_oldest(Millis(RETRY_MS + 2), RETRY_MS));
@@ -49,7 +49,8 @@ fn admits_new_producers_after_a_high_id_has_expired() {
 }
 
 proptest! {
-    /// Each producer may retry its last two batches. A retry must be neither appended, nor taken for a gap.
+    /// Each producer may retry its last two batches. A retry must neither be appended nor be rejected as out
+    /// of order.
     #[test]
     fn never_appends_a_retry_when_memory_is_freed(steps in vec((0..8, 0..6_usize, 0..30_i64), 1..120)) {
         let mut table = ProducerTable::default();

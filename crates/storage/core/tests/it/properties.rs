@@ -1,5 +1,5 @@
-//! Random requests of a client. Each sequence must be appended once and in order, also after
-//! restarts.
+//! Property tests with random produce requests. Each sequence must be appended exactly once and in order,
+//! even across restarts.
 
 use ottla_storage_core::{BatchInfo, Origin, ProducerTable, Verdict, next_sequence};
 use ottla_types::Millis;
@@ -9,13 +9,13 @@ use proptest::prelude::*;
 enum Step {
     /// The next new batch, with this number of records.
     Next(u8),
-    /// An earlier batch again, from this number of batches ago.
+    /// A retry of the batch that was sent this many batches ago.
     Again(u8),
     /// A batch that skips this number of sequences.
     Skip(u8),
     /// The broker restarts from a snapshot.
     Restart,
-    /// All batches but this number are deleted. Then the broker restarts from the snapshot before the log
+    /// All but this number of batches are deleted, and the broker then restarts from the snapshot at the log
     /// start.
     Delete(u8),
 }

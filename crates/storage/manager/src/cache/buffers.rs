@@ -1,5 +1,9 @@
-//! Counts the buffers that a tail cache and its readers keep in memory. A response keeps its batches after
-//! their eviction, for as long as its client does not read. One batch keeps the whole buffer that it lies in.
+//! Accounts for the buffers that a tail cache and its readers keep in memory.
+//!
+//! Eviction alone does not bound this memory. A response keeps its batches alive after their eviction, for as
+//! long as its client does not read it, and each batch keeps alive the whole buffer of which it is a slice.
+//! Each buffer is therefore counted until its last reference is dropped, and reads bypass the cache while the
+//! total is above a limit.
 
 use std::sync::{
     Arc,
@@ -9,22 +13,23 @@ use std::sync::{
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// The buffers of one tail cache that are still in use.
+/// Tracks the total size of one tail cache's buffers that are still referenced.
 #[derive(Debug)]
 pub(crate) struct Loans {
     used: Arc<AtomicUsize>,
-    /// Maximum bytes of all these buffers. Beyond it, reads use the segment file.
+    /// Maximum total size of these buffers in bytes. Above it, reads use the segment file instead of the
+    /// cache.
     limit: usize,
 }
 
-/// Counts the bytes of one buffer until it is dropped.
+/// A guard that counts the bytes of one buffer as used until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Buffer {
     bytes: usize,
     used: Arc<AtomicUsize>,
 }
 
-/// The last part of a read, with the buffers of the whole read.
+/// Owns the last slice of a read, together with the guards of all buffers of that read.
 struct Loan {
     last: Bytes,
     _buffers: SmallVec<[Arc<Buffer>; 4]>,
@@ -41,7 +46,8 @@ impl Loans {
         Arc::new(Buffer { bytes, used: Arc::clone(&self.used) })
     }
 
-    /// Keeps the `buffers` of a read counted until its `last` part is dropped. False beyond the limit.
+    /// Attaches the `buffers` of a read to its `last` slice, so that they stay counted until that slice is
+    /// dropped. Returns false if the limit is exceeded.
     pub(crate) fn lend<'a>(&self, last: &mut Bytes, buffers: impl Iterator<Item = &'a Arc<Buffer>>) -> bool {
         let mut kept = SmallVec::new();
         for buffer in buffers {

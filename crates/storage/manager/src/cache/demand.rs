@@ -1,25 +1,26 @@
-//! Decides how much of the logs' ends to cache, by the distance of readers from the log end.
+//! Sizes the tail cache according to how far its readers lag behind the log end.
 //!
-//! Cached batches that no consumer reads have two costs. They take memory, and they displace recently used
-//! buffers from the processor's caches. So the cache grows only when a reader falls further behind. Without
-//! such readers, it shrinks by half at each review.
+//! Cached batches that no consumer reads waste memory, and also displace recently used buffers from the CPU
+//! caches. The cache therefore grows only when a reader falls further behind. Its size is reviewed
+//! periodically, and halved each time if no reader needs it.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Minimum size of the cache in bytes, also without readers. It suffices for consumers that wait at the log
+/// Minimum size of the cache in bytes, even without readers. It is enough for consumers that wait at the log
 /// end.
 const FLOOR: usize = 2 << 20;
 
-/// Tracks how far readers are behind. Distances and sizes are bytes appended to the log dir.
+/// Tracks how far readers lag behind. Positions and distances are measured in bytes appended to the whole log
+/// directory.
 #[derive(Debug)]
 pub(crate) struct Demand {
     budget: usize,
     appended: AtomicU64,
-    /// Position in the appended bytes at which the share is reviewed next.
+    /// The position at which the cache size is next reviewed.
     review_at: AtomicU64,
     /// Greatest distance of a reader since the last review.
     farthest: AtomicUsize,
-    /// Number of bytes to cache: a part of `budget`.
+    /// Target size of the cache in bytes, at most `budget`.
     share: AtomicUsize,
 }
 
@@ -48,14 +49,14 @@ impl Demand {
         place
     }
 
-    /// Reports a read from memory of bytes that were appended at `place`.
+    /// Reports a cache hit on bytes that were appended at position `place`.
     pub(crate) fn read_at(&self, place: u64) {
         let distance = self.appended.load(Ordering::Relaxed).saturating_sub(place);
         self.grow_for(usize::try_from(distance).unwrap_or(usize::MAX));
     }
 
-    /// Reports a read that the cache could not serve, `distance` bytes before the end of one log. The number
-    /// of bytes appended to other logs since then is unknown, so the cache at least doubles.
+    /// Reports a cache miss, `distance` bytes before the end of one log. It is unknown how many bytes have
+    /// been appended to other logs since then, so the cache at least doubles.
     pub(crate) fn missed(&self, distance: u64) {
         if distance <= self.budget as u64 {
             self.grow_for(self.share().max(usize::try_from(distance).unwrap_or(usize::MAX)));
@@ -76,7 +77,8 @@ impl Demand {
         }
     }
 
-    /// Reviews the share. Runs once per `budget` appended bytes.
+    /// Adjusts the cache size to the greatest recent lag, shrinking it by at most half. Runs once per
+    /// `budget` appended bytes.
     fn review(&self, place: u64) {
         self.review_at.store(place + self.budget.max(1) as u64, Ordering::Relaxed);
         let wanted = self.farthest.swap(0, Ordering::Relaxed).saturating_mul(2);

@@ -1,4 +1,4 @@
-//! Counts network buffers that cached batches keep in memory.
+//! Accounts for the network buffers that cached batches keep alive.
 
 use std::sync::{
     Arc, OnceLock,

@@ -1,6 +1,8 @@
-//! Limits the bytes that wait in the page cache between verification and response (docs/adr/0050).
+//! Limits the bytes that have been read for verification, and are waiting in the page cache until their
+//! response is sent (docs/adr/0050).
 //!
-//! In a small container, the kernel would otherwise evict such pages, and read them a second time.
+//! Without this limit, the kernel in a small container would evict such pages before they are sent, and would
+//! have to read them from the disk a second time.
 
 use std::{
     sync::{
@@ -12,17 +14,20 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Bytes that a read may have even if less of the budget is left. Shorter reads would waste disk operations.
+/// Bytes that are granted to a read even if less of the budget is left. Shorter reads would waste disk
+/// operations.
 pub(crate) const MIN_READ: usize = 1 << 20;
 
-/// Bytes that a read may have while twice the budget is in use. Many consumers would otherwise evict each
-/// other's pages. Cloud disks count this size as one operation.
+/// The smaller grant that applies while twice the budget is in use, because many consumers would otherwise
+/// evict each other's pages. Cloud disks count this size as one operation.
 const CROWDED_READ: usize = 256 << 10;
 
-/// Time after the budget was used up, during which no bytes are read before a client asks for them.
+/// After the budget was exhausted, reads load only the requested bytes, without kernel read-ahead, for this
+/// long.
 const SCARCE_FOR: Duration = Duration::from_secs(10);
 
-/// The budget of all log dirs. No read waits for it: a response is shorter instead.
+/// The read-ahead budget that all log directories share. A read never waits for it, but returns fewer bytes
+/// instead.
 #[derive(Debug)]
 pub struct ReadAhead {
     limit: usize,
@@ -31,7 +36,7 @@ pub struct ReadAhead {
     scarce_until: Mutex<Duration>,
 }
 
-/// Bytes of the budget. They return when this value is dropped.
+/// Bytes reserved from the budget. They are released when the lease is dropped.
 #[derive(Debug)]
 pub struct Lease {
     budget: Arc<ReadAhead>,
@@ -51,8 +56,8 @@ impl ReadAhead {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Leases up to `wanted` bytes, as if the limit were at most `most`. Returns `None` if no byte is left,
-    /// unless the read `must_advance`.
+    /// Leases up to `wanted` bytes, with the limit capped at `most`. Returns `None` if the budget is
+    /// exhausted, unless `must_advance` is set because the response has to make progress.
     pub(crate) fn lease(
         self: &Arc<Self>,
         wanted: usize,
@@ -73,8 +78,8 @@ impl ReadAhead {
         Some(Lease { bytes: granted(used)?, budget: Arc::clone(self) })
     }
 
-    /// True if reads have lately wanted more than the limit. Bytes that the kernel reads ahead would then be
-    /// evicted before their turn.
+    /// True if reads have recently requested more than the limit. Pages that the kernel reads ahead would
+    /// then be evicted before they are used.
     pub(crate) fn is_scarce(&self, now: Duration) -> bool {
         now < *self.scarce_until.lock()
     }

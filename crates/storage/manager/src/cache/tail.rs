@@ -1,8 +1,10 @@
-//! Keeps the most recent batches of all logs of a dir in memory, for consumers that keep up.
+//! The tail cache, which keeps the most recent batches of all logs in a log directory in memory, for
+//! consumers that keep up.
 //!
 //! All logs share one memory budget. The oldest batches are evicted first, and [`Demand`] decides how much of
-//! the budget is used. Small batches are copied into chunks that logs share; otherwise a few bytes would keep
-//! a whole network buffer alive. Payloads of large batches stay slices of their network buffer.
+//! the budget is used. Small batches are copied into chunks that the logs share, because a few bytes would
+//! otherwise keep a whole network buffer alive. The payload of a large batch is not copied, and remains a
+//! slice of its network buffer.
 
 use std::{
     collections::VecDeque,
@@ -28,7 +30,7 @@ use crate::cache::{
 const COPY_MAX: usize = 8 << 10;
 /// Size of a chunk for copies, in bytes.
 const CHUNK: usize = 64 << 10;
-/// Estimated memory per cached batch beside its bytes.
+/// Estimated memory overhead per cached batch, in bytes.
 const OVERHEAD: usize = 128;
 
 /// A cached batch.
@@ -55,20 +57,21 @@ impl TailBatch {
 /// The batches of one append, prepared before the log's lock is taken.
 pub(crate) struct Prepared {
     pub(crate) batches: SmallVec<[TailBatch; 2]>,
-    /// Bytes in memory, without pinned network buffers.
+    /// Memory that these batches use in bytes, excluding pinned network buffers.
     own_bytes: usize,
 }
 
-/// The cache of one log dir. `L` is the log that owns cached batches.
+/// The tail cache of one log directory. `L` is the type of the logs that own the cached batches.
 #[derive(Debug)]
 pub(crate) struct TailCache<L> {
     budget: usize,
     /// Decides how much of the budget is used.
     pub(crate) demand: Demand,
-    /// Readers may hold as many bytes again as the cache, whose first and last chunks are partly unused.
+    /// Limits the buffers that the cache and its readers keep alive to twice the size of the cache, plus an
+    /// allowance for its partly used first and last chunks.
     pub(crate) loans: Loans,
     pinned: Arc<AtomicUsize>,
-    /// The free rest of the newest chunk, and the count of that chunk.
+    /// The unused remainder of the newest chunk, and the guard that accounts for that chunk.
     chunk: Mutex<(BytesMut, Option<Arc<Buffer>>)>,
     queue: Mutex<Queue<L>>,
 }
@@ -230,7 +233,8 @@ mod tests {
         let dir = LogDir::open(temporary.path(), options, Arc::new(SystemClock::new())).expect("opens");
         let partition = TopicPartition::new("t", 0);
         let mut log = dir.create_log(&partition, TopicId::METADATA, Arc::default()).expect("creates");
-        // A large batch keeps its request. A small one keeps a chunk, which nine such batches overflow.
+        // A large batch keeps its request buffer alive. A small one keeps a chunk alive, and nine of them
+        // need more than one chunk.
         for (size, appends, kept) in [(10_000, 1, 200_000), (7500, 9, CHUNK)] {
             let mut unsent = Vec::new();
             for _ in 0..100 {

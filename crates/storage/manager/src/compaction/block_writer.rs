@@ -1,7 +1,7 @@
-//! Writes new segment files in large blocks, past the page cache.
+//! Writes new segment files in large blocks, bypassing the page cache.
 //!
-//! Compaction writes gigabytes that few readers need soon. With `O_DIRECT`, writes take a third of the
-//! processor time. They also leave no cached data that would delay the syncs of Produce requests
+//! Compaction writes gigabytes that few readers will need soon. With `O_DIRECT`, these writes take a third of
+//! the CPU time, and leave no dirty pages that would delay the syncs of Produce requests
 //! (docs/benchmarks.md).
 
 use std::{
@@ -25,7 +25,7 @@ const STEP: usize = 256 << 10;
 const ROOM_STEP: u64 = 1 << 20;
 const PAGE_BYTES: usize = PAGE as usize;
 
-/// Writes a new file from its begin to its end.
+/// Writes a new file sequentially.
 #[derive(Debug)]
 pub(crate) struct BlockWriter {
     shared: Arc<SharedDir>,
@@ -33,8 +33,8 @@ pub(crate) struct BlockWriter {
     file: File,
     /// True if the file is open with `O_DIRECT`.
     direct: bool,
-    /// The bytes from index `begin` on are not in the file yet. `O_DIRECT` needs an address that is a
-    /// multiple of the page size, so `begin` is seldom 0.
+    /// The bytes from index `begin` on have not been written yet. `O_DIRECT` needs a page-aligned address, so
+    /// `begin` is rarely 0.
     buffer: Vec<u8>,
     begin: usize,
     written: u64,
@@ -49,7 +49,8 @@ impl BlockWriter {
         Self { shared, path, file, direct, buffer, begin: 0, written: 0 }
     }
 
-    /// Returns the buffer, for appending the next bytes. Follow this with [`write_steps`](Self::write_steps).
+    /// Returns the buffer to which the caller appends the next bytes. Call [`write_steps`](Self::write_steps)
+    /// afterwards.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
@@ -62,8 +63,8 @@ impl BlockWriter {
         &self.file
     }
 
-    /// Writes the buffered bytes in steps of at most 256 KiB. The rest stays in the buffer, because small
-    /// writes cost more.
+    /// Writes the buffered bytes in steps of at most 256 KiB. A remainder of less than one step stays in the
+    /// buffer, because small writes are less efficient.
     ///
     /// # Errors
     /// [`Fault`] if the disk is full or fails, and any error of `transfers`.
@@ -98,9 +99,9 @@ impl BlockWriter {
         self.buffer.len() - self.begin
     }
 
-    /// Moves the unwritten bytes to the first address in the buffer that is a multiple of the page size.
+    /// Moves the unwritten bytes to the first page-aligned address in the buffer.
     fn align(&mut self) {
-        // With this reserve, `resize` below does not move the buffer again.
+        // Reserve first, so that `resize` below does not reallocate the buffer and lose the alignment.
         self.buffer.reserve(PAGE_BYTES);
         let begin = self.buffer.as_ptr().align_offset(PAGE_BYTES);
         if begin != self.begin {
@@ -115,14 +116,15 @@ impl BlockWriter {
 
     /// Writes the next `bytes` bytes of the buffer.
     fn write(&mut self, bytes: usize) -> Result<(), Fault> {
-        // The end of the disk is left to producers and the store.
+        // Leave the last free space on the disk to producers and the index store.
         if (self.written + bytes as u64) / ROOM_STEP > self.written / ROOM_STEP {
             crate::check_room(&self.shared.path, ROOM_STEP)?;
         }
         let step = self.begin..self.begin + bytes;
         if self.direct {
             match self.file.write_all_at(&self.buffer[step.clone()], self.written) {
-                // Disks may have larger blocks than a page. The step is then written through the page cache.
+                // The disk's block size may be larger than a page. In that case, fall back to writing through
+                // the page cache.
                 Err(e) if e.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => {
                     tracing::info!("O_DIRECT is not supported: compaction uses the page cache");
                     self.shared.direct.store(false, Ordering::Relaxed);
@@ -138,7 +140,7 @@ impl BlockWriter {
         self.file.write_all_at(&self.buffer[step], self.written).map_err(Fault::io("write", &self.path))?;
         #[cfg(test)]
         crate::disk::power_cuts::before_sync(&self.file, false);
-        // One large sync at the end would delay the syncs of Produce requests.
+        // Sync each step, because one large sync at the end would delay the syncs of Produce requests.
         self.file.sync_data().map_err(Fault::io("sync", &self.path))?;
         self.advance(bytes);
         Ok(())

@@ -1,14 +1,15 @@
-//! Replaces sealed segments by one new segment, for log compaction.
+//! Replaces sealed segments with one new segment, for log compaction.
 //!
-//! The steps on disk are Kafka's, so that either broker can finish what the other began:
+//! The steps on disk are the same as Kafka's, so that either broker can finish what the other began:
 //!
-//! 1. Write `<base>.log.cleaned` and sync it. A crash up to here leaves the old segments; a start removes the
-//!    file.
-//! 2. Rename it to `.log.swap`, and sync the directory. From here on a start completes the replacement.
+//! 1. Write `<base>.log.cleaned` and sync it. A crash up to this point leaves the old segments in place, and
+//!    the next startup removes the file.
+//! 2. Rename it to `.log.swap`, and sync the directory. After a crash from this point on, startup completes
+//!    the replacement.
 //! 3. Rename the old files to `.log.deleted`, and the new one to `.log`.
 //!
-//! The checkpoint in the store describes the old segments until step 2, and the new one after step 3. In
-//! between, it describes neither. A start after a crash then verifies the segments on disk.
+//! The checkpoint in the index store describes the old segments until step 2, and the new one after step 3.
+//! In between it describes neither, so that startup after a crash verifies the segments on disk.
 
 use std::{
     fs::{self, File},
@@ -52,10 +53,12 @@ impl SegmentRewrite {
     /// is `index.interval.bytes`.
     ///
     /// # Errors
-    /// [`Fault::Broken`] if the log was removed, or an earlier write or replacement failed. The next start
-    /// completes that replacement. A second `.log.cleaned` file could make the start discard the
-    /// replacement's new segment. Another [`Fault`] if the disk fails, or if `old` has several segments and
-    /// the disk has no room for a copy of all. A single segment needs room only for the batches that stay.
+    /// [`Fault::Broken`] if the log was removed, or an earlier write or replacement failed. The next startup
+    /// completes a failed replacement, and a second `.log.cleaned` file could make it discard that
+    /// replacement's new segment.
+    ///
+    /// Another [`Fault`] if the disk fails, or if `old` has several segments and there is not enough free
+    /// space for a copy of all of them. A single segment needs space only for the retained batches.
     ///
     /// # Panics
     /// If `old` is empty.
@@ -64,7 +67,7 @@ impl SegmentRewrite {
         let last = old.last().expect("a last segment");
         let reader = Arc::clone(&first.reader);
         let base = first.base_offset();
-        // Removals take this lock. After a removal, a new log may use the same path.
+        // Hold the lock that removing the log takes, because a new log may reuse the path after a removal.
         let not_removed = reader.syncing.lock();
         if reader.is_removed() || reader.state.read().broken {
             return Err(Fault::Broken { path: reader.path() });
@@ -121,9 +124,9 @@ impl SegmentRewrite {
         self.segment.size
     }
 
-    /// Returns the base offset of the last old segment with batches, unless that is the first one. The new
-    /// segment must end after this offset. Otherwise, a start after a crash would keep that old segment
-    /// beside the new one.
+    /// Returns the base offset of the last non-empty old segment, unless that is the first one. The new
+    /// segment must end after this offset, because startup after a crash would otherwise keep that old
+    /// segment in addition to the new one.
     #[must_use]
     pub fn must_reach(&self) -> Option<Offset> {
         self.old[1..].iter().rfind(|old| old.size > 0).map(SealedSegment::base_offset)
@@ -133,9 +136,10 @@ impl SegmentRewrite {
         self.old.last().map_or(0, |old| old.end)
     }
 
-    /// Replaces the old segments by the new one. Readers of old segments can finish. Returns false and
-    /// changes nothing if the log was meanwhile truncated or removed, or has lost one of the segments. Frees
-    /// the space of the old segments in steps, and calls `transfers` before each.
+    /// Replaces the old segments with the new one. Reads of the old segments that are in progress can finish.
+    /// Returns false and changes nothing if, in the meantime, the log was truncated or removed, or one of the
+    /// segments was deleted. Frees the disk space of the old segments gradually, and calls `transfers` before
+    /// each step.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails. If that happens halfway, the log accepts no more writes, and
@@ -181,7 +185,8 @@ impl SegmentRewrite {
         sync_names()?;
         let segment = self.new_segment();
         {
-            // Readers open files by name, so names and state change together.
+            // Readers open files by name, so the renames and the state change must happen under the same
+            // lock.
             let mut state = reader.state.write();
             let place = sealed::place(&self.old, &state)
                 .expect("segments change only under the lock that `replace` holds");
@@ -198,11 +203,12 @@ impl SegmentRewrite {
                 state.tail.pop_front();
             }
         }
-        // A reader may have opened the new file in place of an old one, because the first two have the same
-        // name. So the old files are removed by their new names.
+        // The new segment has the same name as the first old one, so a reader may have opened the new file
+        // through the old handle. The old files are therefore removed by their `.deleted` names.
         let old = self.old.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
         sync_names()?;
-        // Until the next checkpoint, a start verifies the new segment.
+        // If this checkpoint cannot be written, startup verifies the new segment until a later checkpoint
+        // covers it.
         checkpoint::write_one(reader, false, true).or_else(Fault::unless_temporary)?;
         Ok(old)
     }

@@ -1,4 +1,4 @@
-//! Reads sealed segments from begin to end, for log compaction and tiered storage.
+//! Reads sealed segments sequentially, for log compaction and tiered storage.
 
 use std::{
     fs::File,
@@ -30,14 +30,14 @@ use crate::{
     },
 };
 
-/// Size in bytes from which a batch's length is checked before the batch is read. Only few batches are so
-/// large. The check leaves a page in the page cache, and the kernel would then read the file in many small
-/// parts.
+/// The length field of a batch larger than this is validated before the batch is read. The check is limited
+/// to such rare batches because it leaves a page in the page cache, which makes the kernel read the file in
+/// many small requests.
 const LARGE: usize = 8 << 20;
 /// `RWF_DONTCACHE`, since Linux 6.14.
 const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
-/// A segment that gets no more batches.
+/// A segment that is no longer appended to.
 #[derive(Clone, Debug)]
 pub struct SealedSegment {
     pub(crate) reader: Arc<LogReader>,
@@ -83,18 +83,18 @@ pub(crate) fn place(listed: &[SealedSegment], state: &State) -> Option<usize> {
 }
 
 impl SealedSegment {
-    /// True if the log was truncated or removed since `listed` was listed, or has lost one of the segments. A
-    /// failed read is then no sign of a broken disk.
+    /// True if, since `listed` was obtained, the log was truncated or removed, or one of the segments was
+    /// deleted. A failed read then does not indicate a disk failure.
     #[must_use]
     pub fn are_outdated(listed: &[Self]) -> bool {
         listed.first().is_some_and(|first| {
             let state = first.reader.state.read();
-            // A replacement that failed halfway is an error of the disk.
+            // A replacement that failed halfway does count as a disk failure.
             first.reader.is_removed() || !state.broken && place(listed, &state).is_none()
         })
     }
 
-    /// True if the segment was deleted from the head of the log, and the log was not truncated.
+    /// True if the segment was deleted from the start of the log, and the log was not truncated.
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         let state = self.reader.state.read();
@@ -135,9 +135,9 @@ impl SealedSegment {
         self.end
     }
 
-    /// Reads the segment in steps, which `transfers` controls. After each step, passes the complete batches
-    /// to `each`. Returns false if `each` has ended the reading with [`ControlFlow::Break`]. `buffer` holds
-    /// one step and the beginning of an incomplete batch.
+    /// Reads the segment in steps, which `transfers` sizes and throttles. After each step, passes the
+    /// complete batches to `each`. Returns false if `each` stopped the read with [`ControlFlow::Break`].
+    /// `buffer` is scratch space for one step plus the beginning of an incomplete batch.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails or a batch is malformed, and any error of `transfers` or `each`.
@@ -165,7 +165,7 @@ impl SealedSegment {
                     }
                     break;
                 }
-                // Compaction may drop such a batch because of its header alone.
+                // Verify these batches here, because compaction may drop them based on their header alone.
                 if (header.is_transactional() || header.is_control())
                     && !is_sound(&(header, &buffer[len..len + header.size_in_bytes()]))
                 {
@@ -186,7 +186,8 @@ impl SealedSegment {
                 return Err(self.damage(position, "the segment ends within a batch").into());
             }
         }
-        // Checksums do not cover offsets and leader epochs. A copy would hide their damage.
+        // Batch checksums do not cover base offsets and leader epochs, so compare their digest with the
+        // index. Otherwise a rewrite or upload would hide their corruption.
         let view = self.reader.views().into_iter().find(|view| Arc::ptr_eq(&view.handle, &self.handle));
         match view.map(|view| self.reader.with_index(&view, Index::end)).transpose()? {
             Some(end) if end.digest != sum => Err(self.reader.unreadable(self.handle.base, 0).into()),
@@ -194,8 +195,8 @@ impl SealedSegment {
         }
     }
 
-    /// Reads up to `step` bytes at `position` into the buffer, behind its first `filled` bytes. Steps of
-    /// one size begin at multiples of it, because the kernel would otherwise read pages twice.
+    /// Reads up to `step` bytes at `position` into the buffer, after its first `filled` bytes. Steps of equal
+    /// size start at multiples of that size, because the kernel would otherwise read pages twice.
     fn read_step(
         &self,
         file: &File,
@@ -225,7 +226,7 @@ impl SealedSegment {
         BatchHeader::parse(bytes).map(Some).map_err(|_| self.damage(position, "a batch header is invalid"))
     }
 
-    /// Checks that the length of a large batch is not damaged.
+    /// Checks that the length field of a large batch is not corrupt.
     fn check_length(&self, file: &File, position: u64, header: &BatchHeader) -> Result<(), Fault> {
         let mut window = Vec::new();
         let followed = Scanner::new(file, self.size, BatchHeader::LEN, &mut window)
@@ -239,7 +240,7 @@ impl SealedSegment {
     }
 }
 
-/// Whole batches of a segment, one after the other.
+/// Consecutive complete batches of a segment.
 #[derive(Clone, Copy, Debug)]
 pub struct Piece<'a> {
     /// The batches' bytes.
@@ -264,7 +265,7 @@ impl<'a> Piece<'a> {
     /// Verifies the checksums of all batches.
     ///
     /// # Errors
-    /// [`Fault`] for the first damaged batch.
+    /// [`Fault`] for the first corrupt batch.
     pub fn verify(self) -> Result<(), Fault> {
         let SealedSegment { reader, handle, .. } = self.segment;
         let damaged = |(at, header, _): &(usize, BatchHeader, _)| {

@@ -1,18 +1,18 @@
-//! Control over the transfers between log compaction and the disk.
+//! Lets the caller throttle or cancel the disk I/O of log compaction.
 
 use crate::error::Fault;
 
 /// Decides the size of each read and write of a compaction, and the time between them.
 pub trait Transfers {
-    /// Reason for an early end of the compaction.
+    /// The reason why the compaction ended early.
     type End: From<Fault>;
 
     /// Returns the maximum size of the next transfer in bytes. Values below 4096 count as 4096 for writes.
     fn next_bytes(&self) -> usize;
 
-    /// Counts a transfer, and may wait until the next one may begin.
+    /// Reports a completed read or write. May sleep to throttle the next one.
     ///
     /// # Errors
-    /// If the compaction must end.
+    /// The compaction must stop.
     fn transferred(&self, bytes: usize) -> Result<(), Self::End>;
 }

@@ -1,7 +1,9 @@
-//! Lets the scrub, compaction and reads of backlogs yield to current traffic (docs/adr/0050).
+//! Throttles background I/O (the scrub, compaction and backlog reads) while it delays foreground traffic
+//! (docs/adr/0050).
 //!
-//! Current traffic reports how long its disk calls take. Background work marks each transfer, and learns how
-//! long to rest. The caller waits, so that a Fetch needs no thread for it.
+//! Foreground traffic reports how long its appends and syncs take. Background work marks the beginning and
+//! end of each transfer, and is told how long to pause afterwards. The caller does the waiting itself, so
+//! that a Fetch can use a timer instead of blocking a thread.
 
 mod backoff;
 
@@ -12,13 +14,13 @@ use parking_lot::Mutex;
 
 use self::backoff::{Rests, SLOW_APPEND};
 
-/// The background work on the disk of one log dir.
+/// The throttle for background I/O on the disk of one log directory.
 pub struct Background {
     clock: Arc<dyn Clock>,
     rests: Mutex<Rests>,
 }
 
-/// A running transfer of background work.
+/// A guard for a background read or write that is in progress.
 #[derive(Debug)]
 pub struct Transfer<'a>(Option<&'a Background>);
 
@@ -34,48 +36,49 @@ impl Background {
         Transfer(Some(self))
     }
 
-    /// Plans the rest for a transfer that took `busy`, and returns how long to wait. Only a caller that will
-    /// wait may call this, because all others wait for its rest, too.
+    /// Schedules the pause after a transfer that took `busy`, and returns how long to wait. Call this only if
+    /// you will actually wait, because the pause also delays all other callers.
     #[must_use]
     pub fn rest_after(&self, busy: Duration) -> Duration {
         self.with(|rests, now| rests.rest_after(busy, now))
     }
 
-    /// Reports a sync for an acknowledgement, which has just ended.
+    /// Reports the duration of a sync that has just ended, and that an acknowledgement was waiting for.
     pub fn synced(&self, took: Duration) {
         self.with(|rests, now| rests.synced(took, now));
     }
 
-    /// Reports an append, which has just ended.
+    /// Reports the duration of an append that has just ended.
     pub(crate) fn appended(&self, took: Duration) {
         if took > SLOW_APPEND {
             self.with(|rests, now| rests.appended(took, now));
         }
     }
 
-    /// Returns the largest transfer in bytes while clients wait for syncs. `None` if no client does.
+    /// Returns the maximum size of a transfer in bytes while clients are waiting for syncs. `None` if none
+    /// has recently done so.
     #[must_use]
     pub fn step_bytes(&self) -> Option<usize> {
         self.with(|rests, now| rests.step_bytes(now))
     }
 
-    /// Reports that the page cache lacked bytes of a backlog.
+    /// Reports that a backlog read missed the page cache.
     pub(crate) fn read_from_disk(&self) {
         self.with(Rests::read_from_disk);
     }
 
-    /// True if backlogs have used the disk, and current traffic was delayed, within the last second.
+    /// True if, within the last second, a backlog read went to the disk and foreground traffic was delayed.
     pub(crate) fn is_delaying(&self) -> bool {
         self.with(|rests, now| rests.is_delaying(now))
     }
 
-    /// Returns the sum of all rests.
+    /// Returns the total time for which background work has been throttled.
     #[must_use]
     pub fn rested(&self) -> Duration {
         self.rests.lock().total()
     }
 
-    /// Reads the clock under the lock, so that the rules see no time run backwards.
+    /// Reads the clock under the lock, so that the throttling logic never sees time go backward.
     fn with<R>(&self, work: impl FnOnce(&mut Rests, Duration) -> R) -> R {
         let mut rests = self.rests.lock();
         work(&mut rests, self.clock.monotonic())

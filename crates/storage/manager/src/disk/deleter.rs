@@ -23,7 +23,7 @@ pub(crate) struct Deleter {
 #[derive(Debug, Default)]
 struct Work {
     queue: Mutex<Queue>,
-    /// True once a caller waits for the end.
+    /// True once a caller is waiting for the deletions to finish.
     hurry: AtomicBool,
     disk_full: AtomicBool,
 }
@@ -37,13 +37,13 @@ struct Queue {
 #[derive(Debug)]
 struct RemovedLog {
     path: PathBuf,
-    /// Files that readers have not finished with, with their base offsets.
+    /// Segment files that readers may still be using, with their base offsets.
     read: OpenFiles,
 }
 
 impl Deleter {
-    /// Deletes the directory `path` of a removed log later. `read` has the files that readers have not
-    /// finished with. Failures are logged, and the next start tries again.
+    /// Queues the directory `path` of a removed log for deletion. `read` lists the files that readers may
+    /// still be using. Failures are logged, and the deletion is retried at the next startup.
     pub(crate) fn delete(&self, path: PathBuf, read: OpenFiles) {
         {
             let mut queue = self.work.queue.lock();
@@ -57,19 +57,19 @@ impl Deleter {
         match Thread::start("log-delete", move || run(&work)) {
             Ok(thread) => *self.thread.lock() = Some(thread),
             Err(error) => {
-                tracing::warn!(%error, "cannot start a thread to delete removed logs: the next start deletes them");
+                tracing::warn!(%error, "cannot start a thread to delete removed logs: they will be deleted \
+                    at the next startup");
                 self.work.queue.lock().running = false;
             }
         }
     }
 
-    /// Sets whether the disk is full. Disk space is then freed at once, and not in small steps.
+    /// Sets whether the disk is full, in which case space is freed immediately instead of gradually.
     pub(crate) fn set_disk_full(&self, full: bool) {
         self.work.disk_full.store(full, Ordering::Relaxed);
     }
 
-    /// Waits until all directories are deleted. Their disk space is then freed at once, and not in small
-    /// steps.
+    /// Waits until all directories are deleted, freeing their disk space immediately instead of gradually.
     pub(crate) fn finish(&self) {
         self.work.hurry.store(true, Ordering::Relaxed);
         self.wait();
@@ -98,7 +98,8 @@ fn run(work: &Work) {
             }
         };
         if let Err(error) = gradual_delete::remove_dir(&path, &read, &gently) {
-            tracing::warn!(path = %path.display(), %error, "cannot delete a removed log: the next start tries again");
+            tracing::warn!(path = %path.display(), %error, "cannot delete a removed log: the deletion will \
+                be retried at the next startup");
         }
     }
 }

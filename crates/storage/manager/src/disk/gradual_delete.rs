@@ -1,7 +1,8 @@
 //! Frees the disk space of large deleted files in small steps.
 //!
-//! A file system frees the space of a removed file at once. Other syncs of the disk wait meanwhile, for up to
-//! 200 ms with a file of 256 MB (docs/benchmarks.md). So large files are shortened before they are removed.
+//! A file system frees all the space of a removed file at once, and other syncs on the disk wait until it is
+//! done, which takes up to 200 ms for a file of 256 MB (docs/benchmarks.md). Large files are therefore
+//! truncated step by step before they are removed.
 
 use std::{
     fs::{self, File, Metadata},
@@ -15,24 +16,24 @@ use ottla_types::Offset;
 
 use crate::{error::Fault, names};
 
-/// Maximum number of bytes that are freed at once. The page cache's largest unit has the same size, see
-/// [`shorten`].
+/// Maximum number of bytes that are freed at once. This is also the size of the largest folio in the page
+/// cache, which [`shorten`] relies on.
 const STEP: u64 = 2 << 20;
 
-/// Files that readers have not finished with, with the base offsets of their segments.
+/// Segment files that readers may still be using, with their base offsets.
 pub(crate) type OpenFiles = Vec<(Offset, Weak<File>)>;
 
-/// Deletes a log's directory, after it was renamed. `read` has the files that readers have not finished with.
+/// Deletes the renamed directory of a removed log. `read` lists the files that readers may still be using.
 /// Disk space is freed in small steps as long as `gently` returns true.
 ///
 /// # Errors
-/// Any error of the disk.
+/// Any I/O error.
 pub(crate) fn remove_dir(
     dir: &Path,
     read: &[(Offset, Weak<File>)],
     gently: &dyn Fn() -> bool,
 ) -> io::Result<()> {
-    // The removal of a symbolic link keeps the files behind the link.
+    // Removing a symbolic link must leave the files behind it intact, so do not truncate them.
     if fs::symlink_metadata(dir)?.is_dir() {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
@@ -46,8 +47,9 @@ pub(crate) fn remove_dir(
     fs::remove_dir_all(dir)
 }
 
-/// Opens a large file to shorten it. Returns `None` if a reader uses the file, if `expected` refuses it, or
-/// if it cannot be opened. Also returns `None` for links: backups may share the file with this log dir.
+/// Opens a large file for truncation. Returns `None` if a reader is using the file, if `expected` rejects it,
+/// or if it cannot be opened. Also returns `None` for hard and symbolic links, because a backup may share the
+/// file with this log directory.
 pub(crate) fn open_unread(
     path: &Path,
     read: &Weak<File>,
@@ -59,12 +61,12 @@ pub(crate) fn open_unread(
     unread.then(|| File::options().write(true).open(path).ok()).flatten()
 }
 
-/// Shortens a file step by step, until the rest can be freed at once.
+/// Truncates a file step by step, until the remainder is small enough to be freed at once.
 pub(crate) fn shorten(file: &File, gently: &dyn Fn() -> bool) {
     let mut size = file.metadata().map_or(0, |found| found.len());
     while size > STEP && gently() {
-        // Responses in socket buffers still use the file's pages. Truncating the file within a page would
-        // fill the rest of that page with zeros.
+        // Truncate at multiples of `STEP`. Responses in socket buffers still reference the file's pages, and
+        // truncating within a page would fill the rest of that page with zeros.
         size = (size - 1) / STEP * STEP;
         if file.set_len(size).and_then(|()| file.sync_data()).is_err() {
             // The rest is freed when the file is removed.
@@ -73,7 +75,7 @@ pub(crate) fn shorten(file: &File, gently: &dyn Fn() -> bool) {
     }
 }
 
-/// Returns the name of a deleted file, with Kafka's ending. A start removes such files.
+/// Returns the path with Kafka's `.deleted` suffix. Such files are removed during startup.
 pub(crate) fn deleted(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".deleted");

@@ -1,4 +1,4 @@
-//! `meta.properties`: the identity of a log dir.
+//! Reads and writes `meta.properties`, which identifies a log directory.
 
 use std::{collections::BTreeMap, fmt::Write as _, io, path::Path};
 
@@ -10,11 +10,14 @@ use crate::{disk::text, error::Fault};
 
 const FILE: &str = "meta.properties";
 
-/// Remedy for a file without an identity. Formatting the directory again would lose its data.
-const RESTORE: &str = "Write version=1, node.id and cluster.id as the other log dirs or nodes have them. Or move the file \
-                       away and run `ottla storage format -g -t CLUSTER_ID` with their cluster.id";
+/// The remedy in the error for an incomplete or invalid file. Simply formatting the directory again would
+/// lose its data.
+const RESTORE: &str = "Write version=1, node.id and cluster.id into the file, taking the values from the \
+    other log dirs or nodes. Alternatively, move the file away and run \
+    `ottla storage format -g -t CLUSTER_ID` with their cluster.id";
 
-/// Identity of a log dir, written when it is formatted (KIP-631, KIP-858). Version 1 of the file.
+/// Identity of a log directory, written when it is formatted (KIP-631, KIP-858). This is version 1 of the
+/// file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     /// `cluster.id`: usually 22 characters, but operators can choose any text.
@@ -53,8 +56,8 @@ impl MetaProperties {
             Some(id) => {
                 let bad = || {
                     damaged(format!(
-                        "directory.id {id:?} is not an id. Remove the line: the next start creates a new id, with which a \
-                         controller of a dynamic quorum has to join it again"
+                        "directory.id {id:?} is not an id. Remove the line, and the next startup creates a \
+                         new id. A controller of a dynamic quorum must then rejoin the quorum with that id"
                     ))
                 };
                 Some(parse_id(id).ok_or_else(bad)?)
@@ -75,8 +78,8 @@ impl MetaProperties {
         text::replace(&dir.join(FILE), text.as_bytes(), true)
     }
 
-    /// Formats `dir` as a log dir: creates the directory if needed and writes the file. Returns an error if
-    /// it is formatted already.
+    /// Formats `dir` as a log directory: creates it if needed, and writes the file. Returns an error if it is
+    /// already formatted.
     pub fn format(&self, dir: &Path) -> Result<(), Fault> {
         match std::fs::create_dir_all(dir) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(Fault::io("create", dir)(e)),
@@ -94,7 +97,7 @@ fn parse_id(text: &str) -> Option<Uuid> {
     Some(Uuid::from_bytes(bytes.try_into().ok()?))
 }
 
-/// Parses lines of `key=value`, as Java's properties write them for plain keys.
+/// Parses `key=value` lines, the subset of Java's properties format that simple keys need.
 fn parse_properties(text: &str) -> BTreeMap<String, String> {
     text.lines()
         .map(str::trim)
@@ -132,7 +135,7 @@ mod tests {
         for (text, word, remedy) in [
             ("version=1\nnode.id=x\ncluster.id=c\n", "not a number", "Write version=1"),
             ("node.id=1\n", "it has no version", "storage format -g -t"),
-            ("version=1\nnode.id=1\n", "it has no cluster.id", "as the other log dirs or nodes"),
+            ("version=1\nnode.id=1\n", "it has no cluster.id", "from the other log dirs or nodes"),
             ("version=1\nnode.id=1\ncluster.id=c\ndirectory.id=?\n", "not an id", "Remove the line"),
         ] {
             std::fs::write(dir.path().join(FILE), text).expect("writes");

@@ -1,19 +1,20 @@
-//! Runs the disk work of many logs at the same time, so that they share their waits (ADR 0051).
+//! Runs the disk I/O of many logs in parallel, so that their waits overlap (ADR 0051).
 //!
-//! A disk with milliseconds of latency serves many requests at once. A file system also writes its journal
-//! once for all syncs that wait. Linux has no call that syncs a list of files, so each log needs a thread.
+//! A disk with a latency of milliseconds can serve many requests at once, and a file system commits its
+//! journal once for all pending syncs. Linux has no system call that syncs a list of files, so each
+//! concurrent sync needs its own thread.
 
 use std::thread;
 
 use parking_lot::Mutex;
 
-/// Maximum number of threads that one job has waiting for a disk. Cloud disks gain nothing from more.
+/// Maximum number of threads that one job uses for disk I/O. Cloud disks gain nothing from more.
 pub const MAX_DISK_THREADS: usize = 64;
 
 /// Calls `work` for each item, on at most `threads` threads. Returns the results in the order of the items.
 ///
-/// The calling thread is one of them. So a single item needs no other thread, and all work is done even if
-/// the system refuses new threads.
+/// The calling thread is one of them, so a single item needs no additional thread, and all work is done even
+/// if no threads can be spawned.
 pub fn in_parallel<T: Send, R: Send>(items: Vec<T>, threads: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let threads = threads.min(items.len());
     let results: Mutex<Vec<Option<R>>> = Mutex::new(items.iter().map(|_| None).collect());

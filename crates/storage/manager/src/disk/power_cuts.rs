@@ -1,8 +1,8 @@
-//! Simulates power cuts in unit tests, for the files of one log.
+//! Simulates power failures in unit tests, for the files of one log.
 //!
-//! A simulated disk knows only what was synced. Before each sync, it records every state that a power cut
-//! could leave. A file then has its synced content. Each file has its synced name or its current one,
-//! independently of the other files. The store is copied as it is.
+//! The simulated disk retains only what has been synced. Before each sync, it records every state that a
+//! power failure could leave. In such a state, each file has its last synced content, and either its last
+//! synced name or its current one, independently of the other files. The index store is copied as it is.
 
 use std::{
     cell::RefCell,
@@ -28,7 +28,7 @@ type Names = BTreeMap<u64, OsString>;
 #[derive(Default)]
 struct Content {
     bytes: Vec<u8>,
-    /// Time of the last change. fdatasync does not store it.
+    /// Modification time, which fdatasync does not persist.
     modified: Option<SystemTime>,
 }
 
@@ -37,13 +37,13 @@ struct Disk {
     path: PathBuf,
     names: Names,
     contents: BTreeMap<u64, Content>,
-    /// Open files keep their inode numbers, also after a removal.
+    /// Keeps the files open, so that their inode numbers are not reused after a removal.
     open: Vec<File>,
     cuts: Vec<TempDir>,
 }
 
-/// Runs `work`, which changes the synced log in the directory `path`. Returns a copy of the log dir for each
-/// state that a power cut could leave.
+/// Runs `work`, which changes the fully synced log in the directory `path`. Returns a copy of the log
+/// directory for each state that a power failure could leave.
 pub(crate) fn during(path: &Path, work: impl FnOnce()) -> Vec<TempDir> {
     let names = names_in(path);
     let path = path.to_owned();
@@ -58,7 +58,7 @@ pub(crate) fn during(path: &Path, work: impl FnOnce()) -> Vec<TempDir> {
     disk.cuts
 }
 
-/// Notes that a file or directory is about to be synced. `with_time` is false for fdatasync.
+/// Records that a file or directory is about to be synced. `with_time` is false for fdatasync.
 pub(crate) fn before_sync(file: &File, with_time: bool) {
     DISK.with_borrow_mut(|disk| {
         if let Some(disk) = disk {
@@ -75,7 +75,7 @@ impl Disk {
             self.names = names_in(&self.path);
             return;
         }
-        // `file` may be open with `O_DIRECT`.
+        // Open the file again, because `file` may have been opened with `O_DIRECT`.
         let again = format!("/proc/self/fd/{}", file.as_raw_fd());
         let content = self.contents.entry(found.ino()).or_default();
         content.bytes = fs::read(&again).expect("reads");
@@ -99,7 +99,7 @@ impl Disk {
         }
     }
 
-    /// Copies the log dir, with these files in the log.
+    /// Copies the log directory, with `files` as the files of the log.
     fn copy(&self, files: BTreeMap<&OsString, u64>) -> TempDir {
         let from = self.path.parent().expect("a log dir");
         let to = TempDir::new().expect("creates");

@@ -1,4 +1,5 @@
-//! Lets the changes of many logs share one sync of something that they have in common.
+//! Group commit for a resource that many logs share: one sync covers all changes that were made before it
+//! began.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::error::Fault;
 
-/// Counts changes, and those of them that are synced.
+/// Counts the changes, and how many of them have been synced.
 #[derive(Debug, Default)]
 pub(crate) struct SharedSync {
     changes: AtomicU64,
@@ -15,12 +16,12 @@ pub(crate) struct SharedSync {
 }
 
 impl SharedSync {
-    /// Notes a change that is written, but not synced. Does not wait for a running sync.
+    /// Records a change that has been written, but not synced. Does not wait for a running sync.
     pub(crate) fn changed(&self) {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Calls `sync`, unless another call has covered all changes until now.
+    /// Calls `sync`, unless another call has already synced all changes made so far.
     pub(crate) fn sync(&self, sync: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
         let needed = self.changes.load(Ordering::Acquire);
         let mut synced = self.synced.lock();

@@ -1,4 +1,4 @@
-//! Free space of a volume, and the size of the reserve that a log dir keeps for its store.
+//! Measures the free space of a volume, and sizes the reserve that a log directory keeps for its index store.
 
 use std::{io, path::Path};
 
@@ -7,7 +7,7 @@ use crate::error::Fault;
 /// Maximum size of the reserve in bytes. The store's write-ahead log has up to 8 MiB.
 const MAX_SIZE: u64 = 16 << 20;
 
-/// Small volumes reserve only their size divided by this number.
+/// On a small volume, the reserve is the volume's size divided by this number.
 const FRACTION: u64 = 16;
 
 /// Returns the size of a path's volume and its free space, both in bytes.
@@ -17,10 +17,10 @@ pub(crate) fn space(path: &Path) -> Result<(u64, u64), Fault> {
     Ok((bytes(found.f_blocks), bytes(found.f_bavail)))
 }
 
-/// Checks that the disk of the existing `path` has space for `bytes` more bytes, beside the reserve.
+/// Checks that the disk of the existing `path` has space for `bytes` more bytes, in addition to the reserve.
 ///
 /// # Errors
-/// [`Fault`] for a full disk if there is too little space; another one if the disk fails.
+/// A disk-full [`Fault`] if there is too little space, or another one if the disk fails.
 pub fn check_room(path: &Path, bytes: u64) -> Result<(), Fault> {
     let (total, free) = space(path)?;
     if free >= bytes.saturating_add(reserve_of(total)) {
@@ -35,7 +35,7 @@ pub(crate) fn reserve_of(total: u64) -> u64 {
     (total / FRACTION).min(MAX_SIZE)
 }
 
-/// True if the disk has less room than the broker needs to accept records again.
+/// True if the disk has less free space than the broker needs to resume accepting records.
 pub(crate) fn is_cramped(path: &Path) -> bool {
     space(path).is_ok_and(|(total, free)| free < 3 * reserve_of(total))
 }

@@ -1,10 +1,12 @@
-//! Remembers for the next start whether a sync may have failed.
+//! Records for the next startup whether a sync may have failed.
 //!
-//! Linux reports a failed write-back once, and then treats the pages as clean. They can still be read, but no
-//! later sync writes them. So a start after a failed sync must not verify a log from the page cache.
+//! Linux reports a failed write-back only once, and then treats the pages as clean. They can still be read,
+//! but no later sync writes them to the disk. After a failed sync, startup must therefore not verify a log
+//! from the page cache.
 //!
-//! The first byte of the lock file is `1` while a sync is under way. It stays so if the sync fails or the
-//! process dies. The byte needs no sync itself: it matters only as long as the page cache lives.
+//! The first byte of the lock file is set to `1` while a sync is in progress, and remains `1` if the sync
+//! fails or the process dies. The byte itself does not have to be synced, because it matters only as long as
+//! the page cache survives.
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path};
 
@@ -17,7 +19,7 @@ use crate::error::Fault;
 const IN_DOUBT: &[u8] = b"1";
 const SOUND: &[u8] = b"0";
 
-/// The lock file of a log dir, as the witness of its syncs.
+/// Records in the lock file of a log directory whether a sync is in progress or has failed.
 #[derive(Debug)]
 pub(crate) struct Witness {
     file: File,
@@ -27,9 +29,10 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    /// Reads the lock file. `foreign` is true if the last run has crashed and was not Ottla's.
+    /// Reads the flag from the lock file. `foreign` is true if the directory was last used by a broker other
+    /// than Ottla, and that broker crashed.
     ///
-    /// An earlier doubt stays in the file until [`verified`](Self::verified) is called.
+    /// A flag that was set by an earlier run stays set until [`verified`](Self::verified) is called.
     pub(crate) fn new(file: File, foreign: bool) -> Self {
         let mut byte = [0];
         let doubted = foreign || file.read_exact_at(&mut byte, 0).is_err() || byte != SOUND;
@@ -40,25 +43,25 @@ impl Witness {
         witness
     }
 
-    /// True if the page cache may have pages of the last run that the disk lacks for ever.
+    /// True if the page cache may contain pages from the previous run that will never reach the disk.
     pub(crate) fn is_doubted(&self) -> bool {
         self.doubted
     }
 
-    /// Notes that all logs are verified. Call it at most once.
+    /// Records that all logs have been verified. Must be called at most once.
     pub(crate) fn verified(&self) {
         if self.doubted {
             self.succeeded();
         }
     }
 
-    /// Runs a sync of segments.
+    /// Runs a sync of segments with the flag set. The flag stays set if the sync fails.
     pub(crate) fn watch(&self, sync: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
         self.begin();
         sync().inspect(|()| self.succeeded())
     }
 
-    /// Writes and syncs the byte after the first one.
+    /// Probes the disk by writing and syncing the second byte of the lock file.
     pub(crate) fn probe(&self) {
         let _ = self.file.write_all_at(b"\n", 1).and_then(|()| self.file.sync_data());
     }
@@ -67,7 +70,8 @@ impl Witness {
         let mut open = self.open.lock();
         *open += 1;
         if *open == 1 && self.file.write_all_at(IN_DOUBT, 0).is_err() {
-            // A full disk must not stop a start or a sync. An empty file means doubt, too.
+            // A full disk must not prevent startup or a sync. An empty file also means that a sync may have
+            // failed.
             let _ = self.file.set_len(0);
         }
     }
@@ -76,19 +80,21 @@ impl Witness {
         let mut open = self.open.lock();
         *open = open.saturating_sub(1);
         if *open == 0 {
-            // If this fails, the next start is only slower.
+            // If this write fails, the only effect is that the next startup is slower.
             let _ = self.file.write_all_at(SOUND, 0);
         }
     }
 }
 
-/// Writes a file's dirty pages and drops all its pages. Later reads then show what the disk has.
+/// Writes back a file's dirty pages and drops all its pages from the page cache, so that later reads show
+/// what is actually on the disk.
 ///
-/// Returns the position from which the file cannot be read, because a failed sync has left it without blocks.
-/// Some versions of ext4 return EIO there instead of zeros. Other read errors may hide synced records, so
-/// they do not count.
+/// Returns the position from which the file is unreadable because a failed sync has left it without allocated
+/// blocks. Some versions of ext4 return EIO there instead of zeros. Other read errors are not reported this
+/// way, because they may affect synced records.
 pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<Option<u64>, Fault> {
-    // The first sync may report a failure of the last run. The verification finds its effects.
+    // The first sync may report a failure from the previous run, so try twice. Verification detects the
+    // effects of that failure.
     file.sync_data().or_else(|_| file.sync_data()).map_err(Fault::io("sync", path))?;
     fadvise(file, 0, None, Advice::DontNeed).map_err(Fault::os("drop the cached pages of", path))?;
     let extents = Fiemap::new(file).map_while(Result::ok);

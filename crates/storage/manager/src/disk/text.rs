@@ -6,8 +6,8 @@ use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use crate::error::Fault;
 
-/// Reads a file as text, or returns `None` if it does not exist. Invalid UTF-8 is replaced, so that the
-/// parsers report the damage.
+/// Reads a file as text, or returns `None` if it does not exist. Invalid UTF-8 is replaced, so that it is the
+/// parser that reports the corruption.
 pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, Fault> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -16,8 +16,8 @@ pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, Fault> {
     }
 }
 
-/// Replaces a file by writing a new one and renaming it. Readers see the old text or the new text, also after
-/// a crash.
+/// Replaces a file atomically, by writing a new one and renaming it. Readers see either the old or the new
+/// text. With `sync`, this also holds after a power failure.
 pub(crate) fn replace(path: &Path, bytes: &[u8], sync: bool) -> Result<(), Fault> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");

@@ -1,4 +1,4 @@
-//! Puts a segment in the place of lost files (docs/adr/0081).
+//! Writes a new segment in place of lost segment files (docs/adr/0081).
 
 use std::{fs, sync::Arc};
 
@@ -12,12 +12,13 @@ use crate::{
 };
 
 impl Log {
-    /// Moves the log start back to the first of `batches`, which must reach up to the first segment. Does
-    /// nothing if the log starts there already. [`attach_head`](Self::attach_head) must follow, and stores
-    /// the new start.
+    /// Moves the log start back to the first of `batches`, which must end where the first segment begins.
+    /// Does nothing if the log already starts there. The caller must call [`attach_head`](Self::attach_head)
+    /// next, which stores the new log start.
     ///
     /// # Errors
-    /// [`Fault::OutOfOrder`] if the batches do not fit; another [`Fault`] if the disk fails or is full.
+    /// [`Fault::OutOfOrder`] if the offsets of the batches do not fit; another [`Fault`] if the disk fails or
+    /// is full.
     pub fn prepend(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
         let start = self.log_start();
         let base = batches.first().map_or(start, |first| first.header.base_offset);
@@ -34,8 +35,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes and syncs a segment whose offsets the log lacks. The batches must reach up to the next segment.
-    /// An empty segment with the same base offset is replaced.
+    /// Writes and syncs a segment with offsets that are missing from the log. The batches must end where the
+    /// next segment begins. An empty segment with the same base offset is replaced.
     pub(crate) fn insert_segment(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
         let Some(base) = batches.first().map(|first| first.header.base_offset) else { return Ok(()) };
         let reader = &self.reader;
@@ -57,7 +58,7 @@ impl Log {
         *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index));
 
         let path = reader.segment_path(base);
-        // A start removes files with this ending.
+        // Files with this suffix are removed at startup, so a crash leaves no partial segment.
         let unfinished = path.with_extension("log.cleaned");
         let bytes: Vec<u8> = batches.iter().flat_map(Stamped::to_bytes).collect();
         fs::write(&unfinished, bytes).map_err(Fault::io("write", &unfinished))?;

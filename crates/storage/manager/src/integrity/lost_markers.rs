@@ -1,4 +1,7 @@
-//! Decides the transactions whose markers may have been among the records that a salvage gives up.
+//! Decides the outcome of transactions whose markers may have been among the records that a salvage discards.
+//!
+//! Without its commit or abort marker, a transaction would take the outcome of its producer's next marker,
+//! which could commit aborted records. The salvage therefore writes synthetic markers into the gap.
 
 use std::ops::Range;
 
@@ -12,17 +15,18 @@ use ottla_types::{Offset, ProducerId};
 
 use crate::{error::Fault, log::Log, recovery::producers::replay_verified};
 
-/// The batches that take the place of lost records.
+/// The placeholder batches and synthetic markers that replace lost records.
 pub(crate) struct Fillers {
     /// The batches of each gap.
     pub(crate) batches: Vec<Vec<Stamped>>,
-    /// The transactions that are aborted because their outcome is unknown: the producer, and the new marker.
+    /// The transactions that are aborted because their outcome is unknown, each as the producer id and the
+    /// offset of the synthetic marker.
     pub(crate) guesses: Vec<(ProducerId, Offset)>,
 }
 
 impl Log {
-    /// Reads the log, and returns the batches for `gaps`. The outcomes of transactions come from a `snapshot`
-    /// of the producers, and from the store's aborted transactions before `stored_end`.
+    /// Reads the log and returns the batches that fill `gaps`. The outcomes of transactions are taken from
+    /// the producer `snapshot` and from the store's aborted transactions before `stored_end`.
     pub(crate) fn fillers(
         &self,
         gaps: &[Range<Offset>],
@@ -47,8 +51,9 @@ impl Log {
         let Substitutes { by_gap, undecided } = lost.decide(&known);
         if !undecided.is_empty() {
             let what = format!(
-                "the lost offsets are too few for the markers of the producers {undecided:?}, so a salvage could \
-                 commit aborted records. Restore the files, or give up the earlier segments too by moving them away"
+                "the lost offsets are too few for the markers of the producers {undecided:?}, so a salvage \
+                 could commit aborted records. Restore the files, or also discard the earlier segments by \
+                 moving them out of the directory"
             );
             return Err(Fault::Damaged { path: reader.path(), what });
         }

@@ -1,4 +1,7 @@
-//! Replaces damaged batches by copies from other replicas.
+//! Overwrites corrupt batches in place with copies from other replicas.
+//!
+//! Another replica may have different bytes at the same offsets, for example after compaction. A copy is
+//! therefore only written if it matches the digest that the local index has for the block.
 
 use std::{
     fs::File,
@@ -20,13 +23,14 @@ use crate::{
     segment::checksums::{Block, Span, batches, is_sound},
 };
 
-/// Returns batches of another replica, from the one that contains an offset on. The second argument is the
-/// number of bytes that are needed. `None` if no replica has a healthy copy. An empty result means that
-/// compaction has removed the batches there, which counts as [`Copied::OtherBytes`].
+/// Fetches batches from another replica, beginning with the one that contains the given offset. The second
+/// argument is the number of bytes needed. Returns `None` if no replica has an intact copy. An empty result
+/// means that compaction has removed the batches on that replica, which counts as [`Copied::OtherBytes`].
 pub type Source<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
 
 impl LogReader {
-    /// Writes copies of damaged batches in place, if they are proven to have the old bytes.
+    /// Overwrites corrupt batches with copies from `source`, provided that the index confirms that the copies
+    /// match the original bytes.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails.
@@ -48,8 +52,8 @@ impl LogReader {
         let copied =
             spans.into_iter().map(|span| fill(&mut bytes, span, source)).fold(Copied::All, Copied::max);
         let is_whole = block.is_whole(&bytes);
-        // Bytes that were whole all along come from the page cache. The scrub has seen other bytes on the
-        // disk.
+        // The block is also written if it was intact as read, because that read may have come from the page
+        // cache while the scrub saw different bytes on the disk.
         if is_whole || (bytes != own && block.has_whole_headers(&bytes)) {
             self.overwrite(view, block, &bytes)?;
         }
@@ -71,13 +75,14 @@ impl LogReader {
         file.write_all_at(bytes, block.bytes.start).map_err(Fault::io("repair", &path))?;
         self.correct_file_time(view.handle.base);
         let synced = self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)));
-        // Unsynced appends to this file may be lost now.
+        // After a failed sync, unsynced appends to this file may be lost.
         synced.inspect_err(|_| self.state.write().broken = true)?;
         self.note_damage(view, block, bytes)
     }
 }
 
-/// Replaces a damaged part of a block. Keeps a batch that looks sound if no other replica has it.
+/// Replaces a corrupt span of a block with batches from `source`. If no other replica has a batch, the local
+/// one is kept as long as its checksum is valid.
 fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Copied {
     let mut at = span.start;
     let mut next = offsets.start;
@@ -104,7 +109,8 @@ fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Cop
 }
 
 impl Log {
-    /// Creates the files of damaged segments that were removed. A file that is still open keeps its content.
+    /// Recreates the files of corrupt segments that were deleted from the directory. If such a file is still
+    /// open, its content is copied to the new file.
     ///
     /// # Errors
     /// [`Fault`] if the disk is full or fails.

@@ -1,7 +1,8 @@
-//! Gives up lost records with an operator's consent (docs/adr/0081).
+//! Discards lost or corrupt records with an operator's consent, so that the rest of the log can be used
+//! (docs/adr/0081).
 //!
-//! Empty batches take the place of the records, so that all other records keep their offsets. The log then
-//! has the loss [`Loss::Salvaged`], because it may differ from those of other replicas.
+//! Empty placeholder batches replace the records, so that all other records keep their offsets. The log is
+//! then marked with [`Loss::Salvaged`], because it may differ from the logs of other replicas.
 
 use std::{fmt, ops::Range, sync::Arc};
 
@@ -22,24 +23,24 @@ use crate::{
     },
 };
 
-/// The price of a salvage.
+/// What a salvage would discard and abort.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Salvage {
-    /// The offsets whose records are given up.
+    /// The offsets whose records are discarded.
     pub lost: Vec<Range<Offset>>,
-    /// The transactions that are aborted because their outcome is unknown: the producer, and the offset of
-    /// the new marker.
+    /// The transactions that are aborted because their outcome is unknown, each as the producer id and the
+    /// offset of the synthetic marker.
     pub aborted: Vec<(ProducerId, Offset)>,
 }
 
-/// Decides whether a salvage goes ahead. No file has changed when it is called.
+/// Decides whether a salvage goes ahead. It is called before any file is changed.
 pub type Consent<'a> = dyn FnMut(&Salvage) -> bool + 'a;
 
 impl fmt::Display for Salvage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.lost.is_empty() {
-            true => write!(f, "accepts the log as it is, and gives up all other records")?,
-            false => write!(f, "gives up the offsets {}", list(&self.lost))?,
+            true => write!(f, "accepts the log as it is and discards all other records")?,
+            false => write!(f, "discards the offsets {}", list(&self.lost))?,
         }
         self.aborted.iter().try_for_each(|(producer, offset)| {
             write!(f, ", aborts the transaction of producer {producer} that is open before offset {offset}")
@@ -48,12 +49,12 @@ impl fmt::Display for Salvage {
 }
 
 impl Log {
-    /// Opens the files of this [closed](Self::is_closed) log, and passes the result to `loader`. That log
-    /// replaces this one. Returns false and changes nothing without `consent`.
+    /// Salvages the files of this [closed](Self::is_closed) log and passes the resulting open log, which
+    /// replaces this one, to `loader`. Returns false and changes nothing if `consent` declines.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or is full, or if a gap has no room for the markers of its transactions.
-    /// The log then stays closed.
+    /// [`Fault`] if the disk fails or is full, or if a gap has too few offsets for the markers of its
+    /// transactions. The log then stays closed.
     pub fn salvage(
         &self,
         loader: Box<dyn PartitionLoader>,
@@ -62,7 +63,7 @@ impl Log {
         let shared = &self.reader.shared;
         let config = loader.config();
         let (mut state, found) = examine(shared, &Place::of(self.partition()), self.topic_id(), &config)?;
-        // No checkpoint may describe the log before its gaps are filled.
+        // The new log stays closed for now, because no checkpoint may be written before its gaps are filled.
         state.closed.clone_from(&self.reader.state.read().closed);
         let log = Self::new(shared, self.partition(), found.topic_id, state, None, config);
         let result = log.fill_gaps(found, loader, consent);
@@ -78,7 +79,7 @@ impl Log {
         loader: Box<dyn PartitionLoader>,
         consent: &mut Consent<'_>,
     ) -> Result<bool, Fault> {
-        // A snapshot of synced batches also counts if the log has lost its end.
+        // A snapshot that covers only synced batches is usable even if the end of the log is lost.
         let known = found.checkpoint.as_ref();
         let snapshots = known.map(|it| valid_snapshots(&self.reader, it, it.recovery_point)).transpose()?;
         let stored_end = known.map_or(0, |it| it.aborted_end.min(it.recovery_point));
@@ -98,12 +99,12 @@ impl Log {
         load::finish(self, &found, loader).map(|()| true)
     }
 
-    /// Gives up the records in `ranges`, which must be all known damage of one segment, in order. Returns
-    /// false and changes nothing without `consent`.
+    /// Discards the records in `ranges`, which must be all known corrupt ranges of one segment, in order.
+    /// Returns false and changes nothing if `consent` declines.
     ///
     /// # Errors
-    /// [`ReadError`] if the disk fails or has no room for a copy of the segment, or if a range has no room
-    /// for the markers of its transactions.
+    /// [`ReadError`] if the disk fails or has no space for a copy of the segment, or if a range has too few
+    /// offsets for the markers of its transactions.
     pub fn cut_out(&mut self, ranges: &[Damage], consent: &mut Consent<'_>) -> Result<bool, ReadError> {
         let Some(first) = ranges.first() else { return Ok(true) };
         let lost: Vec<_> = ranges.iter().map(|damage| damage.offsets.clone()).collect();
@@ -122,7 +123,8 @@ impl Log {
             }
             copy(reader, offsets, None, new)
         })?;
-        // The next start reads the producers from the changed log. Further cuts still need the snapshots.
+        // Drop the snapshots, so that the next startup rebuilds the producer state from the changed log. They
+        // are kept while corruption remains, because further calls need them.
         if self.reader.damage().is_empty() {
             let mut state = self.reader.state.write();
             state.snapshots.truncate(base);
@@ -131,20 +133,21 @@ impl Log {
         Ok(true)
     }
 
-    /// Gives all batches from the offset `from` on the leader epoch `epoch`. This rewrites their segments.
+    /// Sets the leader epoch of all batches from the offset `from` on to `epoch`, which rewrites their
+    /// segments.
     ///
-    /// Replicas, mirrors and consumers compare logs only by their epochs (KIP-101). So they notice the gap of
-    /// a salvaged log only if a new epoch begins there.
+    /// Replicas, mirrors and consumers compare logs only by their leader epochs (KIP-101), so they notice the
+    /// gap in a salvaged log only if a new epoch begins there.
     ///
     /// # Errors
-    /// [`ReadError`] if a batch is damaged, or if the disk fails or has no room for a copy of one segment.
+    /// [`ReadError`] if a batch is corrupt, or if the disk fails or has no space for a copy of one segment.
     pub fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Result<(), ReadError> {
-        // The batches of the new epoch are not committed yet, even if the broker restarts.
+        // The batches of the new epoch must not count as committed yet, even after a restart.
         self.lower_high_watermark(from)?;
         let first = self.reader.state.read().segment_of(from);
         let segments =
             if from < self.log_end() { self.reader.segments().split_off(first) } else { Vec::new() };
-        // Newest first, so that the epochs never fall if a crash interrupts this.
+        // Newest first, so that the epochs in the log still ascend if a crash interrupts the loop.
         for segment in segments.iter().rev().filter(|segment| segment.size > 0) {
             self.rewrite(segment.base_offset, |reader, Range { start, end }, new| {
                 copy(reader, start..from, None, new)?;
@@ -198,7 +201,8 @@ fn copy(
     while next < offsets.end {
         let batch = match batches.next() {
             Some(Ok(batch)) if batch.header.base_offset < offsets.end => batch,
-            // A gap of compaction may lead up to the next damage.
+            // If compaction has removed the last offsets of this range, the read runs into the next corrupt
+            // range, which is not an error here.
             Some(Err(ReadError::Fault(Fault::Segment { .. })))
                 if from
                     .damage()
@@ -219,7 +223,7 @@ fn copy(
     Ok(())
 }
 
-/// Transfers without pauses.
+/// Disables throttling for a segment rewrite.
 struct Unpaced;
 
 impl Transfers for Unpaced {

@@ -1,4 +1,7 @@
-//! Verifies segments as the disk has them, past the page cache.
+//! Verifies the checksums of segments as they are on the disk.
+//!
+//! An intact copy in the page cache would hide corruption on the disk, so the scrub reads with `O_DIRECT`. It
+//! works in small steps, and its position is stored so that a pass continues after a restart.
 
 use std::{
     fs::File,
@@ -19,9 +22,10 @@ use crate::{
     store::{Family, codec::Reader},
 };
 
-/// Number of bytes per step. A step ends with a block, so it can be longer.
+/// Number of bytes per step. A step can be longer, because it always ends at a block boundary.
 const STEP: u64 = 1 << 20;
-/// The same while clients wait for syncs of the disk. A longer read would delay them.
+/// Number of bytes per step while clients are waiting for syncs on this disk, which a longer read would
+/// delay.
 const SHARED_STEP: u64 = 256 << 10;
 
 /// Result of a step of [`LogReader::scrub`].
@@ -33,7 +37,7 @@ pub struct Scrubbed {
     pub next: Offset,
 }
 
-/// Progress of a pass through the logs of a dir.
+/// Progress of a scrub pass through the logs of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScrubPosition {
     /// Wall-clock time at which the pass began.
@@ -50,11 +54,11 @@ impl LogReader {
         self.state.read().segments.iter().map(|segment| segment.base).find(|base| *base > unreadable)
     }
 
-    /// Verifies up to about 1 MiB of batches from the offset `from` on. [`damage`](Self::damage) then has the
-    /// findings. Returns `None` at the log end.
+    /// Verifies up to about 1 MiB of batches from the offset `from` on. Any corruption found is reported by
+    /// [`damage`](Self::damage). Returns `None` at the log end.
     ///
     /// # Errors
-    /// [`Fault::Segment`] if a segment is damaged and has no index; another [`Fault`] if the disk fails.
+    /// [`Fault::Segment`] if a segment is corrupt and has no index; another [`Fault`] if the disk fails.
     pub fn scrub(&self, from: Offset, buffer: &mut Vec<u8>) -> Result<Option<Scrubbed>, Fault> {
         self.retrying(|| {
             let state = self.state.read();
@@ -83,7 +87,7 @@ impl LogReader {
     }
 }
 
-/// Returns whole pages of the buffer that hold at least `len` bytes, as `O_DIRECT` needs them.
+/// Returns a page-aligned slice of `buffer` with at least `len` bytes, as `O_DIRECT` requires.
 fn aligned(buffer: &mut Vec<u8>, len: usize) -> &mut [u8] {
     let page = PAGE as usize;
     let len = len.next_multiple_of(PAGE as usize);

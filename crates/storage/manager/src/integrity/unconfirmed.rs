@@ -1,6 +1,7 @@
-//! Reads batches that no leader has confirmed: in a closed log, or in one that was set aside (docs/adr/0081).
+//! Reads batches that no leader has confirmed, from a closed log or a `-stray` directory (docs/adr/0081).
 //!
-//! They may be the last healthy copy for a repair. The damaged replica verifies them with its own index.
+//! These batches may be the last intact copy for a repair. Serving them is safe because the corrupt replica
+//! verifies them against its own index.
 
 use std::{
     fs::{self, File},
@@ -24,8 +25,9 @@ use crate::{
 const MAX_BYTES: usize = 1 << 20;
 
 impl LogReader {
-    /// Returns the sound batch that contains `offset`, and unverified later bytes up to `max_bytes` in all.
-    /// `None` if no readable file has such a batch. Reads the segment's earlier headers, so it is slow.
+    /// Returns the batch that contains `offset`, if its checksum is valid, followed by unverified bytes up to
+    /// a total of `max_bytes`. Returns `None` if no readable file has such a batch. This is slow, because it
+    /// scans the batch headers from the beginning of the segment.
     #[must_use]
     pub fn read_unconfirmed(&self, offset: Offset, max_bytes: usize) -> Option<Bytes> {
         let id = self.topic_id().0.as_u128();

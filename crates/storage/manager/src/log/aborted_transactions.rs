@@ -1,5 +1,7 @@
-//! Older aborted transactions. They are written to the store once, and deleted with the segment of their
-//! marker.
+//! The index of older aborted transactions, the counterpart of Kafka's `.txnindex` files.
+//!
+//! Each transaction is written to the store once, keyed by the offset of its abort marker, and is deleted
+//! together with the segment that contains the marker.
 
 use std::ops::{ControlFlow, Range};
 
@@ -14,8 +16,8 @@ use crate::{
 };
 
 impl Log {
-    /// Stores the next aborted transactions, ordered by their markers. Producer snapshots then need not
-    /// contain them. Ignores those that are stored already.
+    /// Adds aborted transactions to the store, so that producer snapshots no longer need to contain them.
+    /// `aborted` must be ordered by marker offset. Transactions that are already stored are ignored.
     ///
     /// # Errors
     /// [`Fault`] if the disk is full or the store fails.
@@ -26,7 +28,7 @@ impl Log {
         let Some(last) = new.last() else { return Ok(()) };
         let key = |offset| names::aborted_key(self.partition(), offset);
         let mut changes = reader.shared.store.changes();
-        // Entries behind the end describe batches that a truncation or a power cut has removed.
+        // Entries at or after `end` describe batches that a truncation or a power failure has removed.
         if reader.shared.store.last(Family::Index, &key(end), &key(Offset::MAX))?.is_some() {
             changes.delete_range(Family::Index, &key(end), &key(Offset::MAX));
         }
@@ -58,14 +60,16 @@ impl Log {
 }
 
 impl LogReader {
-    /// Returns the offset before which the store has all markers of aborted transactions.
+    /// Returns the offset below which all aborted transactions are in the store, going by the offsets of
+    /// their markers.
     #[must_use]
     pub fn aborted_end(&self) -> Offset {
         self.state.read().aborted_end
     }
 
-    /// Returns the stored aborted transactions with records in `offsets`, ordered by their markers. `end` is
-    /// a result of [`aborted_end`](Self::aborted_end). Later markers are left out.
+    /// Returns the stored aborted transactions with records in `offsets`, ordered by marker offset. `end` is
+    /// a result of [`aborted_end`](Self::aborted_end); transactions whose markers are at or after it are left
+    /// out.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.

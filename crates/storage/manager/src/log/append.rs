@@ -44,7 +44,8 @@ impl Log {
         self.append_all(batches, None)
     }
 
-    /// Same as [`Log::append`] for batches that are slices of a buffer. `pin` represents the buffer.
+    /// Same as [`Log::append`], for batches that are slices of one network buffer. `pin` lets the tail cache
+    /// count that buffer only once.
     ///
     /// # Errors
     /// Same as [`Log::append`].
@@ -145,12 +146,13 @@ impl Log {
         }
         handle.close();
         if handle.base > first {
-            // The segment was created for a later batch whose write failed. Remove its file, or the next
-            // start loads it as a later segment.
+            // The segment was created for a later batch whose write failed. Remove its file, because the next
+            // startup would otherwise load it as a later segment.
             remove_if_there(&self.reader.segment_path(handle.base))?;
         }
         let mut state = self.reader.state.write();
-        // A start would take a gap before the segment for lost records.
+        // Begin at the log end if possible, because recovery would mistake a gap before the segment for lost
+        // records.
         let base = if holds(state.log_end, batch) { state.log_end } else { first };
         *state.segments.last_mut().expect("a log has a segment") = Segment::new(base, created);
         Ok(())
@@ -166,7 +168,7 @@ impl Log {
         let sealed = self.reader.views().iter().rev().nth(1).cloned();
         let Some(sealed) = sealed else { return Ok(()) };
         let file = self.reader.open_segment(&sealed.handle)?;
-        // Truncating the file to its current size frees the reserved space behind its end.
+        // Truncating the file to its current size frees the space reserved beyond its end.
         file.set_len(sealed.size).map_err(|e| self.broken("truncate", e))?;
         self.reader.correct_file_time(sealed.handle.base);
         Ok(())
@@ -196,17 +198,18 @@ impl Log {
             let state = self.reader.state.read();
             (Arc::clone(&state.active().handle), state.active().size)
         };
-        // If the file was removed, the verification finds its earlier batches missing.
+        // If the file was deleted, this creates it again, and verification later reports its earlier batches
+        // as corrupt.
         let file = shared.files.get(&handle, true, || self.reader.segment_path(handle.base))?;
         if position == 0 {
             self.begin_file(&file)?;
         }
         let began = shared.clock.monotonic();
-        // Reads need not verify the bytes from `position` on.
+        // Mark the bytes from `position` on as recently written, so that reads need not verify them.
         drop(self.reader.recent(&handle, position, began));
         if let Err(source) = write_batches(&file, position, batches) {
-            // Remove the partial write. A later and shorter append would otherwise leave bytes of it behind
-            // the log end.
+            // Remove the partial write. After a later and shorter append, some of its bytes would otherwise
+            // remain beyond the log end.
             if file.set_len(position).is_err() {
                 self.reader.state.write().broken = true;
             }

@@ -1,8 +1,8 @@
-//! Checkpoints: the state of a log in the store, and how it is written.
+//! Encodes the state of a log as a checkpoint, and writes it to the RocksDB store.
 //!
-//! A checkpoint describes all written batches, also unsynced ones. But a start trusts it only up to its
-//! recovery point. A power cut or a failed sync may have lost later batches, and other batches may have
-//! replaced them.
+//! A checkpoint saves recovery from scanning the whole log. It describes all written batches, including
+//! unsynced ones, but recovery trusts it only up to its recovery point, because a power failure or a failed
+//! sync may have lost later batches, and other batches may have replaced them.
 
 use std::{ops::Range, sync::Arc};
 
@@ -33,7 +33,8 @@ use crate::{
 const VERSION: u8 = 3;
 /// Unused bytes after the version.
 const RESERVED: [u8; 3] = [0; 3];
-/// Stored size of a sealed segment that compaction was about to replace. A start must verify its file.
+/// Stored as the size of a sealed segment that compaction was about to replace, so that recovery verifies its
+/// file.
 pub(crate) const UNVERIFIED: u64 = 0;
 
 /// State of a log at its last checkpoint.
@@ -43,7 +44,7 @@ pub(crate) struct Checkpoint {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
     pub(crate) recovery_point: Offset,
-    /// True if the removal of files may not have been synced.
+    /// True if the directory may not have been synced since files were removed.
     pub(crate) names_unsynced: bool,
     /// Offsets of the two producer snapshots.
     pub(crate) latest_snapshot: Option<Offset>,
@@ -99,14 +100,14 @@ impl Checkpoint {
         }
     }
 
-    /// Returns the first offset from the segment at `place` on that must be in a file. Skips segments that
-    /// are empty, or that compaction was about to merge into an earlier one.
+    /// Returns the first offset that must be in a file, considering only the segments from index `place` on.
+    /// Skips segments that are empty, or that compaction was about to merge into an earlier one.
     pub(crate) fn next_needed(&self, place: usize) -> Offset {
         let needed = self.segments.iter().skip(place).find(|segment| segment.size != UNVERIFIED);
         needed.map_or(self.log_end, |segment| segment.base.min(self.log_end))
     }
 
-    /// Drops all facts about producers and transactions, so that they are read from the batches.
+    /// Drops the producer snapshots and aborted transactions, so that they are rebuilt from the batches.
     pub(crate) fn forget_producers(&mut self) {
         self.latest_snapshot = None;
         self.synced_snapshot = None;
@@ -144,7 +145,7 @@ impl Checkpoint {
         out
     }
 
-    /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are damaged.
+    /// Decodes a checkpoint. Returns `None` if the version is unknown or the bytes are corrupt.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
@@ -193,7 +194,7 @@ impl Checkpoint {
     }
 }
 
-/// Updates for a log's state after its checkpoint was committed.
+/// The updates to apply to a log's in-memory state once its checkpoint is committed.
 pub(crate) struct Written {
     stored: Stored,
     snapshots: u32,
@@ -201,15 +202,15 @@ pub(crate) struct Written {
     checkpoint: Checkpoint,
 }
 
-/// Adds the state of a log to `changes`. The caller holds the dir's checkpoint lock until it has committed
-/// the changes and called [`written`].
+/// Adds the checkpoint of a log to `changes`. The caller must hold the log directory's checkpoint lock until
+/// it has committed the changes and called [`written`].
 pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<'_>) -> Written {
     let partition = reader.partition();
     let mut checkpoint = Checkpoint::of(state, reader.topic_id());
     let snapshots = &state.snapshots;
     let fits = reader.shared.has_room_for_producers(snapshots.unstored_bytes());
     if !fits {
-        // The next start reads the producers from the log.
+        // Without snapshots, the next startup rebuilds the producer state from the log.
         checkpoint.latest_snapshot = None;
         checkpoint.synced_snapshot = None;
     }
@@ -272,7 +273,7 @@ fn describe_index(reader: &LogReader, state: &State, changes: &mut Changes<'_>) 
     }
 }
 
-/// Notes in the log's state that the changes of [`describe`] are in the store.
+/// Records in the log's state that the changes of [`describe`] are in the store.
 pub(crate) fn written(reader: &LogReader, written: Written) {
     {
         let mut state = reader.state.write();
@@ -285,11 +286,11 @@ pub(crate) fn written(reader: &LogReader, written: Written) {
     }
 }
 
-/// Writes one log's checkpoint now. The caller holds the dir's checkpoint lock. If `log_start` is true, also
-/// writes the log start offset.
+/// Writes one log's checkpoint now, and also its log start offset if `log_start` is true. The caller must
+/// hold the log directory's checkpoint lock.
 ///
-/// The store contains the epochs, too. So a failure to write `leader-epoch-checkpoint` only marks the log as
-/// dirty, and the next checkpoint writes the file.
+/// Because the store also contains the leader epochs, a failure to write `leader-epoch-checkpoint` only marks
+/// the log as dirty, and the next checkpoint retries the file.
 pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) -> Result<(), Fault> {
     store_one(reader, log_start, synced).inspect_err(|_| reader.mark_dirty())?;
     if write_epochs(reader).is_err() {
@@ -298,7 +299,7 @@ pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) 
     Ok(())
 }
 
-/// Writes the store's part of [`write_one`].
+/// Same as [`write_one`], but does not write `leader-epoch-checkpoint`.
 pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Result<(), Fault> {
     let mut changes = reader.shared.store.changes();
     let done = {
@@ -319,9 +320,9 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
     Ok(())
 }
 
-/// Writes and syncs one log's checkpoint before a compaction replaces the segments in `range`. If the process
-/// dies during the replacement, the next start verifies only the segments in `range`, old or new. The caller
-/// holds the dir's checkpoint lock.
+/// Writes and syncs one log's checkpoint before compaction replaces the segments in `range`. If the process
+/// dies during the replacement, recovery then verifies only the segments in `range`, whether they are the old
+/// or the new ones. The caller must hold the log directory's checkpoint lock.
 pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>) -> Result<(), Fault> {
     let partition = reader.partition();
     let mut changes = reader.shared.store.changes();
@@ -341,10 +342,12 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
     write_epochs(reader)
 }
 
-/// Updates `leader-epoch-checkpoint`. Recovery finds local epochs in the batches, so the file is synced only
-/// for remote records. Without the store, nothing else shows that there are any.
+/// Updates `leader-epoch-checkpoint`. Recovery can read the epochs of local records from their batches, so
+/// the file is only synced if the log has remote records. If the store is lost, nothing else shows that those
+/// exist.
 pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
-    // A truncation and a checkpoint may both write the file. The older text must not replace the newer one.
+    // A truncation and a checkpoint may write the file concurrently, and the older content must not replace
+    // the newer.
     let _one_at_a_time = reader.writing_epochs.lock();
     let (epochs, has_remote) = {
         let mut state = reader.state.write();
@@ -361,9 +364,9 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
     replaced.inspect_err(|_| reader.state.write().epochs_changed = true)
 }
 
-/// Writes an empty producer snapshot in Kafka's format, for the log start. With it, Kafka rebuilds its
-/// producers from the whole log. Without any snapshot, Kafka would assume that a cleanly closed log has no
-/// producers.
+/// Writes an empty producer snapshot in Kafka's format at the log start offset, so that a Kafka broker that
+/// takes over the directory rebuilds its producer state from the whole log. Without any snapshot, Kafka would
+/// assume that a cleanly closed log has no producers.
 pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), Fault> {
     if reader.state.read().remote_start.is_some() {
         let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();

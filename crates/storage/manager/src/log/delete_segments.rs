@@ -1,4 +1,7 @@
-//! Deletes old segments at the head of a log.
+//! Deletes the oldest segments of a log.
+//!
+//! Deletion has two steps, because freeing large files can delay other syncs on the disk. The segments are
+//! first detached from the log and renamed to `.deleted`, and the caller removes the files later.
 
 use std::{fs, path::PathBuf, sync::Arc, time::UNIX_EPOCH};
 
@@ -23,7 +26,7 @@ pub struct HeadDeletion {
 }
 
 /// Segments that [`LogReader::detach_below_start`] has removed from a log. Their files end in `.deleted`. If
-/// [`remove_files`](Self::remove_files) is never called, the next start removes them.
+/// [`remove_files`](Self::remove_files) is never called, they are removed at the next startup.
 #[derive(Debug, Default)]
 pub struct DetachedHead {
     /// Number and size of the segments.
@@ -34,9 +37,9 @@ pub struct DetachedHead {
 }
 
 impl DetachedHead {
-    /// Removes the files, which frees their disk space: in small steps as long as `gently` returns true,
-    /// otherwise at once. That is sooner done, but other syncs of the disk wait meanwhile. Ignores missing
-    /// files, because the log may have been deleted or moved since.
+    /// Removes the files, which frees their disk space. As long as `gently` returns true, they are freed in
+    /// small steps. Otherwise they are freed at once, which is faster but delays other syncs on the disk.
+    /// Ignores missing files, because the log may have been deleted or moved in the meantime.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails.
@@ -91,8 +94,8 @@ impl LogReader {
     /// Returns the time of the last write to the segment that begins at `base`. Kafka uses this time for
     /// records without timestamps. `None` if the file cannot be read.
     ///
-    /// If a clock that was behind has dated the file, the file gets the corrected time. A restart would
-    /// otherwise forget the correction (ADR 0049).
+    /// If the file's modification time comes from a system clock that was behind, the corrected time is
+    /// written to the file, because the correction would otherwise be lost in a restart (ADR 0049).
     #[must_use]
     pub fn last_write(&self, base: Offset) -> Option<Millis> {
         let path = self.segment_path(base);
@@ -100,7 +103,7 @@ impl LogReader {
         let modified = Millis::from(modified.duration_since(UNIX_EPOCH).ok()?);
         let written = self.shared.clock.file_time(modified);
         if written != modified {
-            // After a failure, the next check of retention tries again.
+            // If this fails, the next retention check tries again.
             let _ = fs::File::open(&path).and_then(|file| file.set_modified(UNIX_EPOCH + millis(written.0)));
         }
         Some(written)
@@ -118,16 +121,17 @@ impl LogReader {
     /// `.deleted`. Adds the segments to `head`, also if an error follows. The caller removes the files later.
     /// The active segment always stays, as in Kafka; see [`Log::roll`].
     ///
-    /// The log start is synced first. After a crash, the log therefore begins at the same offset, whichever
-    /// files are gone. The next start or the next call removes the rest.
+    /// The log start offset is synced first, so that after a crash the log begins at the same offset no
+    /// matter which files are gone. The next startup or the next call removes the remaining files.
     ///
-    /// The call may wait long for syncs, and the log's owner can append meanwhile. Does nothing if the owner
-    /// truncates or removes the log meanwhile.
+    /// The call may block on syncs for a long time, during which the log's owner can still append. It does
+    /// nothing if the owner truncates or removes the log in the meantime.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
     pub fn detach_below_start(self: &Arc<Self>, head: &mut DetachedHead) -> Result<(), Fault> {
-        // The owner may move the log start again after the sync, so only this one is known to be on disk.
+        // Read the log start before the sync, because the owner may advance it afterwards, and only this
+        // value is known to be durable.
         let (start, cuts) = {
             let state = self.state.read();
             (state.log_start, state.cuts)
@@ -155,9 +159,9 @@ impl LogReader {
         Ok(())
     }
 
-    /// Removes the segments below `start` from the log, and renames their files so that no later start loads
-    /// them. Returns the base offset of the last one. The caller holds the dir's checkpoint lock and the lock
-    /// `syncing`.
+    /// Removes the segments below `start` from the log, and renames their files so that they are not loaded
+    /// after a restart. Returns the base offset of the last one. The caller must hold the log directory's
+    /// checkpoint lock and the `syncing` lock.
     fn drop_head(self: &Arc<Self>, start: Offset, head: &mut DetachedHead) -> Result<Option<Offset>, Fault> {
         let dropped: Vec<Segment> = {
             let mut state = self.state.write();

@@ -1,4 +1,4 @@
-//! State that all logs of a dir share.
+//! State that all logs of a log directory share.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
@@ -30,13 +30,14 @@ use crate::{
 /// dropped.
 const SEALED_INDEXES: usize = 32;
 
-/// Maximum size in bytes of a producer snapshot that may use the reserve.
+/// Maximum size in bytes of a producer snapshot that is written even if that uses the reserved disk space.
 const SMALL_SNAPSHOT: usize = 8 << 10;
 
-/// Losses in the store, by partition, with the id of the topic.
+/// The stored record losses by partition, each with its topic id.
 pub(crate) type Losses = HashMap<TopicPartition, (TopicId, Loss)>;
 
-/// State that all logs of a dir share. `L` is an open log, of which this module needs to know nothing.
+/// State that all logs of a log directory share. `L` is the type of an open log, which is generic so that
+/// this module does not depend on it.
 pub(crate) struct DirState<L> {
     pub(crate) path: PathBuf,
     pub(crate) meta: MetaProperties,
@@ -64,7 +65,7 @@ pub(crate) struct DirState<L> {
     pub(crate) start: Start,
     /// Losses that earlier runs have stored.
     pub(crate) losses: Losses,
-    /// Offsets from Kafka's text files, read when the dir was opened.
+    /// Offsets from Kafka's checkpoint files, read when the directory was opened.
     pub(crate) texts: Texts,
     /// See [`DirOptions::recovery_threads`](crate::DirOptions::recovery_threads).
     pub(crate) recovery_threads: AtomicUsize,
@@ -77,12 +78,14 @@ pub(crate) struct DirState<L> {
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
     pub(crate) names: AtomicU32,
-    /// Syncs the dir for new logs. Loaded logs count as new, because a killed process may not have synced it.
+    /// Syncs the log directory after logs are created. Loaded logs count as new, because a killed process may
+    /// not have synced their directory entries.
     pub(crate) log_names: SharedSync,
-    /// Syncs the store for truncations. RocksDB would run their syncs one after the other.
+    /// Lets concurrent truncations share one sync of the store, because RocksDB would run their syncs one
+    /// after the other.
     pub(crate) stored_cuts: SharedSync,
     pub(crate) high_watermarks_file: HighWatermarksFile,
-    /// Holds the lock on the dir.
+    /// Holds the directory's lock file, and records in it whether a sync may have failed.
     pub(crate) witness: Witness,
 }
 
@@ -109,12 +112,13 @@ pub(crate) struct CleanedFile {
 pub(crate) struct HighWatermarksFile {
     /// Lets the truncations of many logs share one write.
     pub(crate) writes: SharedSync,
-    /// Partitions whose offsets in the file may be too high, each with its number of changes.
+    /// Partitions whose high watermarks in the file may be too high. Each has a change counter, so that a
+    /// write clears only the changes that it includes.
     pub(crate) too_high: Mutex<HashMap<TopicPartition, u64>>,
 }
 
 impl HighWatermarksFile {
-    /// Notes that a high watermark has fallen, or that its log is gone.
+    /// Records that a high watermark has decreased, or that its log was removed.
     pub(crate) fn lowered(&self, partition: &TopicPartition) {
         if &*partition.topic != METADATA_TOPIC {
             *self.too_high.lock().entry(partition.clone()).or_default() += 1;
@@ -123,7 +127,7 @@ impl HighWatermarksFile {
     }
 }
 
-/// A log of the dir, open or closed.
+/// A log in the directory. After it is closed, only its last offsets are kept.
 pub(crate) struct Registered<L> {
     pub(crate) reader: Weak<L>,
     pub(crate) closed: Option<Line>,
@@ -133,7 +137,7 @@ pub(crate) struct Registered<L> {
 #[derive(Clone, Copy)]
 pub(crate) struct Line {
     pub(crate) recovery_point: Offset,
-    /// `None` if the name of the first segment tells it.
+    /// `None` if the log starts at the base offset of its first segment.
     pub(crate) log_start: Option<Offset>,
     pub(crate) high_watermark: Offset,
     pub(crate) cleaned: Offset,
@@ -216,8 +220,8 @@ impl<L> DirState<L> {
         sealed.push_back(Arc::clone(index));
     }
 
-    /// True if the store may write a producer snapshot of this size. RocksDB needs room for several copies of
-    /// it.
+    /// True if the disk has enough free space to store a producer snapshot of this size. RocksDB needs space
+    /// for several copies of it.
     pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
         bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
     }

@@ -33,8 +33,8 @@ pub(crate) fn truncate_from_end(epochs: &mut Vec<(LeaderEpoch, Offset)>, end: Of
     epochs.len() != before
 }
 
-/// Notes a batch as the last one of its epoch, for [`remove_contradicted`]. Removes entries of the same or a
-/// later epoch, which the new entry makes redundant. So the list is never longer than the number of epochs.
+/// Records a batch as the last one of its epoch, for [`remove_contradicted`]. Removes entries of the same or
+/// a later epoch, which the new entry makes redundant, so that the list has at most one entry per epoch.
 pub(crate) fn note_last(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch, base: Offset) {
     if epoch < 0 {
         return;
@@ -48,7 +48,7 @@ pub(crate) fn note_last(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderE
 /// Removes epochs that the batches contradict: a batch of an older epoch lies at or after their start.
 /// `last_of` has the base offset of the last batch of each epoch.
 ///
-/// This happens if a leader wrote nothing in its epoch. The next leader then sent batches of an older epoch,
+/// This happens if a leader wrote nothing in its epoch, the next leader then sent batches of an older epoch,
 /// and this process was killed before it saved the list.
 pub(crate) fn remove_contradicted(
     epochs: &mut Vec<(LeaderEpoch, Offset)>,

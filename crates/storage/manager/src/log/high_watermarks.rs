@@ -1,7 +1,7 @@
-//! Keeps the offsets in `replication-offset-checkpoint` within their logs.
+//! Keeps the high watermarks in `replication-offset-checkpoint` from exceeding the ends of their logs.
 //!
-//! A log that has become shorter gets other records at the same offsets. With the old high watermark, the
-//! next start would take them for committed.
+//! After a log is truncated, new records reuse the same offsets. If the file still had the old high
+//! watermark, the broker would treat these records as committed after a restart.
 
 use std::{collections::HashMap, sync::atomic::Ordering};
 
@@ -33,7 +33,7 @@ impl SharedDir {
         self.write_or_remove_high_watermarks()
     }
 
-    /// Writes the file if the start has found one of its logs shorter, or not at all.
+    /// Rewrites the file if loading found that one of its logs is missing or shorter than its high watermark.
     pub(crate) fn correct_loaded_high_watermarks(&self) -> Result<(), Fault> {
         let loaded: HashMap<_, _> = self.lines().into_iter().collect();
         for (partition, stored) in &self.texts.high_watermarks {
@@ -44,9 +44,10 @@ impl SharedDir {
         self.write_or_remove_high_watermarks()
     }
 
-    /// Makes sure that no offset in the file is too high. A full disk must not prevent that, because a
-    /// truncation may be needed to free space. The old file is then removed, which usually makes room for the
-    /// new one. A start without the file is safe, because it takes no record for committed.
+    /// Makes sure that no offset in the file is too high. This must work on a full disk, because a truncation
+    /// may be needed to free space. In that case the old file is removed first, which usually frees enough
+    /// space for the new one. Starting without the file is safe, because no record is then treated as
+    /// committed.
     fn write_or_remove_high_watermarks(&self) -> Result<(), Fault> {
         match self.write_changed_high_watermarks() {
             Err(fault) if fault.is_disk_full() => {

@@ -1,7 +1,9 @@
-//! The start of a log, which its segments do not tell, and the facts about earlier records.
+//! Stores the log start offset, which cannot be derived from the segments, together with the producer state
+//! and the remote leader epochs from before it.
 //!
-//! A tiered log has two starts (docs/adr/0032). In this crate, "log start" is the first offset on disk.
-//! Records from the remote start to the log start are only in remote storage.
+//! A tiered log has two start offsets (docs/adr/0032). In this crate, "log start" is the first offset on the
+//! local disk, which Kafka calls the local log start offset. Records from the remote start up to the log
+//! start are only in remote storage.
 
 use std::{fs, io, path::Path};
 
@@ -20,10 +22,11 @@ use crate::{
     },
 };
 
-/// Precedes the remote part of an entry. No snapshot of producers begins with this byte.
+/// Marks the optional remote section of an entry. It is unambiguous because no producer snapshot begins with
+/// this byte.
 const HAS_REMOTE: u8 = 0xff;
 
-/// The entry of a log in the store.
+/// The store entry that describes the start of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogStart {
     pub(crate) offset: Offset,
@@ -32,11 +35,11 @@ pub(crate) struct LogStart {
     pub(crate) producers: Bytes,
 }
 
-/// The remote records of a log.
+/// The prefix of a log that exists only in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Remote {
     start: Offset,
-    /// Their leader epochs, which no batch on disk shows.
+    /// The leader epochs of the remote records, which cannot be read from local batches.
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
@@ -45,7 +48,7 @@ impl Remote {
         self.start
     }
 
-    /// Returns the records from `start` to `end`. `None` if there are none.
+    /// Returns the remote prefix from `start` to `end`, or `None` if that range is empty.
     pub(crate) fn between(start: Offset, end: Offset, all: &[(LeaderEpoch, Offset)]) -> Option<Self> {
         let mut epochs = all.to_vec();
         epochs::truncate_from_start(&mut epochs, start);
@@ -53,9 +56,9 @@ impl Remote {
         (start < end).then_some(Self { start, epochs })
     }
 
-    /// Returns the remote records according to Kafka's text files: those before the first segment. `start` is
-    /// from `log-start-offset-checkpoint`. Each file may be outdated or lost. So the log's owner drops these
-    /// records, unless the topic is tiered.
+    /// Derives the remote prefix, which ends at the first local segment, from Kafka's checkpoint files.
+    /// `start` comes from `log-start-offset-checkpoint`. Because each file may be outdated or lost, the log's
+    /// owner drops the prefix unless the topic is tiered.
     pub(crate) fn of_texts(partition: &TopicPartition, start: Option<Offset>, state: &State) -> Option<Self> {
         let first_epoch =
             state.epochs.first().map(|(_, first)| *first).filter(|first| *first < state.log_start);
@@ -116,8 +119,8 @@ impl LogStart {
         if reader.shared.has_room_for_producers(self.producers.len()) {
             value.extend_from_slice(&self.producers);
         } else if self.remote.is_some() {
-            // A deletion must work on a full disk. After a restart, the other producers count as new
-            // (KIP-360).
+            // A deletion must work on a full disk, so only the producers with open transactions are stored.
+            // After a restart, the others are treated as new producers (KIP-360).
             let mut in_transactions = self.table();
             in_transactions.expire(Millis(i64::MAX), i64::MIN);
             value.extend_from_slice(&in_transactions.snapshot());
@@ -125,7 +128,7 @@ impl LogStart {
         changes.put(Family::Index, &names::log_start_key(reader.partition()), &value);
     }
 
-    /// Writes the entry. It survives a power cut after the next sync of the store.
+    /// Writes the entry. It survives a power failure once the store is synced.
     pub(crate) fn write(&self, reader: &LogReader) -> Result<(), Fault> {
         let mut changes = reader.shared.store.changes();
         self.put(reader, &mut changes);
@@ -136,18 +139,21 @@ impl LogStart {
         ProducerTable::from_snapshot(&self.producers).unwrap_or_default()
     }
 
-    /// Writes the producers in Kafka's format. Kafka needs the open transactions to find the aborted ones,
-    /// and so does a start without the store. The file also shows that no earlier segment is missing.
+    /// Writes the producer snapshot in Kafka's format. Kafka needs the transactions that are open at the log
+    /// start in order to find the aborted ones, and so does our recovery if the store is lost. The file also
+    /// shows that no earlier segment is missing.
     pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), Fault> {
         let path = reader.path().join(names::kafka_snapshot(self.offset));
         let is_needed = self.remote.is_some();
         reader.shared.files.with_room(|| text::replace(&path, &self.table().kafka_snapshot(), is_needed))
     }
 
-    /// Gives `state` the remote records of this entry, and drops epochs before the first record.
+    /// Applies the remote prefix of this entry to `state`, and drops the leader epochs before the first
+    /// record.
     pub(crate) fn apply_remote(&self, state: &mut State) {
         let before = state.epochs.clone();
-        // The file of the epochs is not synced yet.
+        // `leader-epoch-checkpoint` is only synced for logs with a remote prefix, so rewrite it when the log
+        // first gets one.
         state.epochs_changed |= self.remote.is_some() && state.remote_start.is_none();
         state.remote_start = self.remote.as_ref().map(|remote| remote.start);
         if let Some(remote) = &self.remote {
@@ -163,8 +169,8 @@ impl LogStart {
     }
 }
 
-/// Reads Kafka's snapshot of the producers before `offset`, and returns it in our format. It is empty if the
-/// file is missing or damaged.
+/// Reads Kafka's producer snapshot at `offset` and returns it in our format. The result is empty if the file
+/// is missing or corrupt.
 pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, Fault> {
     let path = dir.join(names::kafka_snapshot(offset));
     match fs::read(&path).map(|bytes| ProducerTable::from_kafka_snapshot(&bytes)) {
@@ -186,8 +192,8 @@ impl LogReader {
         LogStart::read(&self.shared.store, self.partition(), self.topic_id())
     }
 
-    /// Writes Kafka's snapshot at the start of a log with remote records. After a lack of space, the next
-    /// deletion or a clean shutdown repeats that.
+    /// Writes a producer snapshot in Kafka's format at the log start, if the log has remote records. If the
+    /// disk is full, the next deletion or a clean shutdown tries again.
     pub(crate) fn leave_remote_snapshot(&self) -> Result<(), Fault> {
         if self.state.read().remote_start.is_none() {
             return Ok(());

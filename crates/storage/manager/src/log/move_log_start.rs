@@ -25,7 +25,7 @@ impl Log {
     /// Deletes the records before `offset`, local and remote ones. Does nothing if there are none.
     /// `producers` is the owner's snapshot of the producers before `offset`.
     ///
-    /// The new log start survives a kill of the process, and after [`LogDir::sync_store`] also a power cut.
+    /// The new log start survives a process crash, and after [`LogDir::sync_store`] also a power failure.
     ///
     /// [`LogDir::sync_store`]: crate::LogDir::sync_store
     ///
@@ -58,10 +58,11 @@ impl Log {
         self.set_start(&LogStart { offset, remote, producers })
     }
 
-    /// Gives this copy of the log `source` the same starts, as far as it has records.
+    /// Gives this log, which is a copy of `source`, the same local and remote start offsets, as far as the
+    /// records copied so far allow.
     ///
     /// # Errors
-    /// The inner [`Fault`] is of this log's store, the outer one of the source's.
+    /// The inner [`Fault`] comes from this log's store, and the outer one from the store of `source`.
     pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), Fault>, Fault> {
         let starts = |state: &State| (state.log_start, state.remote_start);
         let (start, remote_start) = starts(&source.state.read());
@@ -97,8 +98,9 @@ impl Log {
         Ok(())
     }
 
-    /// Puts remote records before this log, which must start at the head's local start. The change is synced.
-    /// The owner must read the producers again, because transactions may begin in the head.
+    /// Attaches the remote prefix `head` to this log, which must start at the prefix's `local_start`. The
+    /// change is synced. The owner must rebuild the producer state afterwards, because transactions may begin
+    /// in the prefix.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.
@@ -119,8 +121,8 @@ impl Log {
         self.reader.leave_remote_snapshot()
     }
 
-    /// Removes all batches, and lets the log continue after remote records. A crash leaves the old log or the
-    /// new one.
+    /// Removes all batches and restarts the log at the end of the remote prefix `head`. After a crash, the
+    /// log is in either the old or the new state.
     ///
     /// # Errors
     /// Same as [`Log::truncate_to`].

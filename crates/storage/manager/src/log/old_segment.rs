@@ -16,18 +16,19 @@ use crate::{
     segment::file_cache::Handle,
 };
 
-/// A segment that a log has replaced or deleted. Its file ends in `.deleted`. A start removes such files.
+/// A segment that a log has replaced or deleted. Its file ends in `.deleted`, and any such files that remain
+/// are removed at startup.
 #[derive(Debug)]
 pub(crate) struct OldSegment {
     log: Weak<LogReader>,
     base: Offset,
-    /// The renamed file. A newer segment's file may get the same name.
+    /// Identifies the renamed file, because the file of a newer segment may get the same name.
     file: Option<FileId>,
     /// The file, if readers have not finished with it.
     read: Weak<File>,
 }
 
-/// Inode number and time of creation. File systems use the numbers of removed files again.
+/// Inode number and creation time. The number alone is not enough, because file systems reuse it.
 type FileId = (u64, Option<SystemTime>);
 
 fn id_of(file: &Metadata) -> FileId {
@@ -35,7 +36,7 @@ fn id_of(file: &Metadata) -> FileId {
 }
 
 impl OldSegment {
-    /// Closes a segment's file, which has been renamed. The caller holds the log's lock `syncing`.
+    /// Closes a segment's file, which has been renamed. The caller must hold the log's `syncing` lock.
     pub(crate) fn new(log: &Arc<LogReader>, handle: &Handle) -> Self {
         let renamed = fs::symlink_metadata(deleted(&log.segment_path(handle.base)));
         let file = renamed.ok().map(|renamed| id_of(&renamed));
@@ -43,8 +44,8 @@ impl OldSegment {
     }
 
     /// Removes the file and frees its disk space: in small steps as long as `gently` returns true, otherwise
-    /// at once. Does nothing if the log was closed or removed. A new log may then have a file with the same
-    /// name.
+    /// at once. Does nothing if the log was closed or removed, because a new log may then have a file with
+    /// the same name.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails.
@@ -52,15 +53,15 @@ impl OldSegment {
         let Some(log) = self.log.upgrade() else { return Ok(()) };
         let path = deleted(&log.segment_path(self.base));
         let unread = {
-            // Removals take this lock.
+            // Removing the log takes this lock, too.
             let _not_removed = log.syncing.lock();
             if log.is_removed() {
                 return Ok(());
             }
             let unread = open_unread(&path, &self.read, |found| self.file == Some(id_of(found)));
             if unread.is_some() {
-                // A power cut could otherwise restore the old name of a shortened file. The next start would
-                // then delete all records after that file.
+                // Make the rename durable before the file is shortened. A power failure could otherwise bring
+                // back the shortened file under its old name, and recovery would delete all records after it.
                 log.sync_names()?;
             }
             unread

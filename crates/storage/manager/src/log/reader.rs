@@ -36,7 +36,7 @@ mod timestamp;
 pub(crate) mod verify;
 pub(crate) mod view;
 
-/// State that all logs of a dir share.
+/// State that all logs of a log directory share.
 pub(crate) type SharedDir = DirState<LogReader>;
 
 /// The part of a log that all threads share, for reads and syncs.
@@ -129,7 +129,7 @@ impl LogReader {
         let _ = self.topic_id.set(topic_id);
     }
 
-    /// Returns the background work on the log's disk.
+    /// Returns the throttle for background I/O on the log's disk.
     #[must_use]
     pub fn background(&self) -> &Background {
         &self.shared.background
@@ -213,7 +213,7 @@ impl LogReader {
         self.future.read().is_some()
     }
 
-    /// Notes that the directory was renamed to the partition's own name.
+    /// Records that the future log's directory was renamed to the partition's own name.
     pub(crate) fn set_promoted(&self) {
         *self.future.write() = None;
     }
@@ -254,7 +254,7 @@ impl LogReader {
         self.removed.store(removed, Ordering::Release);
     }
 
-    /// True if the log was removed or replaced. A failed read is then no sign of a broken disk.
+    /// True if the log was removed or replaced, in which case a failed read does not indicate a disk failure.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.removed.load(Ordering::Acquire)

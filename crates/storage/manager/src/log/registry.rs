@@ -1,4 +1,4 @@
-//! The list of a dir's logs, and their offsets in Kafka's text files.
+//! Tracks the logs of a log directory, and writes their offsets to Kafka's checkpoint files.
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
@@ -19,7 +19,8 @@ impl Line {
     fn of(reader: &LogReader) -> Self {
         let state = reader.state.read();
         if state.closed.is_some() {
-            // Without a checkpoint, these offsets are the evidence on which the next start closes the log.
+            // Keep the offsets that the files had at startup. If the log has no checkpoint, the next startup
+            // needs them to detect the loss again.
             let Texts { recovery_points, log_starts, high_watermarks, cleaned } = &reader.shared.texts;
             let [recovery_point, log_start, high_watermark, cleaned] =
                 [recovery_points, log_starts, high_watermarks, cleaned]
@@ -49,7 +50,8 @@ impl SharedDir {
         }
         match self.texts.cleaned.get(reader.partition()) {
             Some(&offset) if offset <= reader.log_end() => reader.cleaned.store(offset, Ordering::Relaxed),
-            // Damage has shortened the log, so its new records at these offsets are not cleaned.
+            // Corruption has shortened the log, so the new records that reuse these offsets have not been
+            // cleaned.
             Some(_) => self.cleaned_file.lock().outdated = true,
             None => {}
         }
@@ -57,7 +59,7 @@ impl SharedDir {
         self.logs.lock().insert(reader.partition().clone(), registered);
     }
 
-    /// Notes that a log was closed. Its offsets stay known for Kafka's text files.
+    /// Records that a log was closed. Its offsets are kept for Kafka's checkpoint files.
     pub(crate) fn unregister(&self, reader: &LogReader) {
         let registered = Registered { reader: Weak::new(), closed: Some(Line::of(reader)) };
         self.logs.lock().insert(reader.partition().clone(), registered);
@@ -88,12 +90,12 @@ impl SharedDir {
 
     /// Deletes the store's entries of an earlier log with the same name, before a new log gets records. Such
     /// entries exist if a crash interrupted the removal of the earlier log, for example after a move to
-    /// another dir. Also removes the earlier log from Kafka's text files: the new records are neither
-    /// cleaned nor committed.
+    /// another log directory. Also removes the earlier log from Kafka's checkpoint files, because the new
+    /// records are neither cleaned nor committed.
     ///
-    /// The deletion is synced, together with earlier unsynced deletions. Otherwise a power cut could restore
-    /// entries that contradict the new log's records. One sync covers all names, so a new log usually costs
-    /// only two lookups.
+    /// The deletion is synced together with earlier unsynced deletions, because a power failure could
+    /// otherwise bring back entries that contradict the new log's records. One sync covers all partitions, so
+    /// a new log usually costs only two lookups.
     pub(crate) fn forget_previous(&self, partition: &TopicPartition) -> Result<(), Fault> {
         // Hold the lock until the sync is done, so that no other new log gets records before the sync.
         let mut unsynced = self.unsynced.lock();
@@ -116,7 +118,7 @@ impl SharedDir {
 
     /// Writes `cleaner-offset-checkpoint` if `needed` is true for its state.
     pub(crate) fn write_cleaned_if(&self, needed: impl FnOnce(&CleanedFile) -> bool) -> Result<(), Fault> {
-        // One writer at a time, or an older text could replace a newer one.
+        // Only one writer at a time, because older content could otherwise replace newer content.
         let mut file = self.cleaned_file.lock();
         if needed(&file) {
             let mut lines = self.lines();

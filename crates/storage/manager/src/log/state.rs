@@ -62,7 +62,7 @@ impl Segment {
 pub(crate) struct Snapshots {
     /// The newest snapshot.
     pub(crate) latest: Option<(Offset, Bytes)>,
-    /// The newest snapshot whose batches are all synced. A start after a power cut uses this one.
+    /// The newest snapshot whose batches are all synced. Recovery after a power failure uses this one.
     pub(crate) synced: Option<(Offset, Bytes)>,
     /// True if no batch of a producer with an id came after `latest`. That snapshot is then valid for the log
     /// end, too.
@@ -115,8 +115,9 @@ impl Snapshots {
         self.resets = self.resets.wrapping_add(1);
     }
 
-    /// Keeps the latest snapshot of `before`, which was taken before a sync. Under load, the latest snapshot
-    /// is always newer than the recovery point, so [`set`](Self::set) alone would never keep one.
+    /// After a sync, keeps the latest snapshot of `before`, a copy made before the sync, as the synced
+    /// snapshot. Under load, the latest snapshot is always newer than the recovery point, so
+    /// [`set`](Self::set) alone would never keep one.
     pub(crate) fn keep_synced(&mut self, before: Self) {
         let offset = |slot: &Option<(Offset, Bytes)>| slot.as_ref().map(|(offset, _)| *offset);
         let is_replaced = offset(&before.latest) < offset(&self.latest);
@@ -126,8 +127,9 @@ impl Snapshots {
         }
     }
 
-    /// Replaces snapshots that are older than the new log start by `producers`, which covers all batches
-    /// before the log start. The batches between an older snapshot and the log start may be deleted.
+    /// Replaces snapshots that are older than the new log start with `producers`, which covers all batches
+    /// before the log start. An older snapshot is useless, because the batches between it and the log start
+    /// may be deleted.
     pub(crate) fn advance_start(&mut self, log_start: Offset, producers: Bytes) {
         for slot in [&mut self.latest, &mut self.synced] {
             if slot.as_ref().is_none_or(|(offset, _)| *offset < log_start) {
@@ -178,7 +180,7 @@ pub(crate) struct State {
     pub(crate) epochs_changed: bool,
     /// All batches before this offset are synced.
     pub(crate) recovery_point: Offset,
-    /// Size of the batches behind the recovery point, roughly.
+    /// Approximate size of the batches after the recovery point.
     pub(crate) unsynced_bytes: u64,
     /// True if new or removed directory entries may not be synced.
     pub(crate) names_unsynced: bool,
@@ -193,15 +195,17 @@ pub(crate) struct State {
     pub(crate) stored: Option<Stored>,
     /// True after a failed write or sync. The log then accepts no more writes.
     pub(crate) broken: bool,
-    /// Known damage, ordered by segment and position. No range is longer than a block.
+    /// Known corrupt ranges, ordered by segment and position. No range is longer than a block.
     pub(crate) damage: Vec<Damage>,
     /// The store has the aborted transactions whose markers are before this offset.
     pub(crate) aborted_end: Offset,
-    /// Set if this state only stands in for files that contradict their checkpoint. It is never stored.
+    /// Set if the log's files contradict their checkpoint, and this state is only an empty placeholder for
+    /// them. Such a state is never checkpointed.
     pub(crate) closed: Option<Box<Closed>>,
 }
 
-/// Facts about the files of a closed log.
+/// Describes the files of a closed log, which recovery refused to open because they contradict their
+/// checkpoint.
 #[derive(Clone, Debug)]
 pub(crate) struct Closed {
     /// The epoch of their last batch, and the offset after it.
@@ -278,7 +282,7 @@ impl State {
     }
 }
 
-/// Batches that cannot be read.
+/// A range of corrupt or unreadable batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// Base offset of the segment.

@@ -14,8 +14,8 @@ impl LogReader {
     /// only the remaining batches.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The content on disk is then unknown, so the log accepts no more writes. A
-    /// lack of file descriptors does not have this effect.
+    /// [`Fault`] if the disk fails. The content on disk is then unknown, so the log accepts no more writes.
+    /// Running out of file descriptors also fails the call, but leaves the log writable.
     pub fn sync_up_to(self: &Arc<Self>, offset: Offset) -> Result<Offset, Fault> {
         {
             let state = self.state.read();
@@ -77,7 +77,7 @@ impl LogReader {
         }
     }
 
-    /// True if a sealed segment is not synced, or if at least `bytes` are not.
+    /// True if a sealed segment has unsynced data, or if the log has at least `bytes` unsynced bytes.
     #[must_use]
     pub fn is_sync_due(&self, bytes: u64) -> bool {
         let state = self.state.read();
@@ -95,7 +95,8 @@ impl LogReader {
         if names_too { self.sync_all_names() } else { Ok(()) }
     }
 
-    /// Syncs the names of the log's files, unless they are synced. The caller holds the lock `syncing`.
+    /// Syncs the directory entries of the log's files, unless they are already synced. The caller must hold
+    /// the `syncing` lock.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails.
@@ -107,8 +108,8 @@ impl LogReader {
         self.sync_all_names().inspect_err(|_| self.state.write().names_unsynced = true)
     }
 
-    /// Syncs the topic id and the directory names. Otherwise a power cut could leave synced records without a
-    /// known topic.
+    /// Syncs `partition.metadata` and the directory entries. A power failure could otherwise leave synced
+    /// records without a topic id.
     fn sync_all_names(&self) -> Result<(), Fault> {
         let path = self.path();
         let room = &self.shared.files;

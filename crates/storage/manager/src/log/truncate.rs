@@ -24,15 +24,15 @@ use crate::{
     },
 };
 
-/// The point where a log is cut.
+/// The point at which a log is truncated.
 struct Cut {
-    /// Position in the list of segments of the new last segment.
+    /// Index of the new last segment in the list of segments.
     segment: usize,
     /// New size of that segment in bytes.
     position: u64,
-    /// Index of the remaining part.
+    /// Index of the batches that remain in that segment.
     index: Index,
-    /// Greatest timestamp of the remaining part.
+    /// Greatest timestamp of the batches that remain in that segment.
     max_timestamp: i64,
 }
 
@@ -53,15 +53,16 @@ impl Log {
         let shared = Arc::clone(&self.reader.shared);
         let checkpointing = shared.checkpointing.lock();
         let syncing = self.reader.syncing.lock();
-        // Find the cut under the locks, because retention and compaction change the segments, too.
+        // Find the truncation point under the locks, because retention and compaction also change the
+        // segments.
         let keeps_remote = self.remote_start().is_some() && offset == self.log_start();
         if offset <= self.reader.state.read().segments[0].base && !keeps_remote {
             drop((checkpointing, syncing));
             return self.truncate_fully_and_start_at(offset);
         }
         let cut = self.reader.cut_at(offset, self.config.index_interval_bytes)?;
-        // Open files before the state changes. Without file descriptors, the truncation could not be
-        // completed or reverted later.
+        // Open the files before the state changes. If file descriptors ran out later, the truncation could be
+        // neither completed nor reverted.
         let (file, leftovers) = self.prepare_cut(&cut, offset)?;
         self.lower_cleaned(offset)?;
         let kept = cut.segment + 1;
@@ -78,8 +79,9 @@ impl Log {
         })
     }
 
-    /// Syncs a truncation. A power cut could otherwise bring back batches that the leader does not have. The
-    /// controller would compare them with other logs. The caller holds the lock `syncing`.
+    /// Syncs a truncation. A power failure could otherwise bring back batches that the leader does not have,
+    /// and the controller would count them when it compares the logs of replicas. The caller must hold the
+    /// `syncing` lock.
     fn sync_cut(&self, file: Option<&File>) -> Result<(), Fault> {
         if let Some(file) = file {
             let sync = || file.sync_data().map_err(Fault::io("sync a segment of", self.reader.path()));
@@ -88,7 +90,8 @@ impl Log {
         self.reader.sync_names().or_else(Fault::unless_temporary)
     }
 
-    /// Opens the file to cut, if it exists, and lists Kafka's files to remove. Both need file descriptors.
+    /// Opens the file to truncate, if it exists, and lists the Kafka files to remove. Both steps need file
+    /// descriptors.
     fn prepare_cut(&self, cut: &Cut, offset: Offset) -> Result<(Option<Arc<File>>, Vec<PathBuf>), Fault> {
         let handle = Arc::clone(&self.reader.state.read().segments[cut.segment].handle);
         let leftovers = self.leftovers(Some(handle.base), offset)?;
@@ -114,7 +117,8 @@ impl Log {
         let _sync = self.reader.syncing.lock();
         let leftovers = self.leftovers(Some(Offset::MIN), offset)?;
         self.lower_cleaned(offset)?;
-        // Without `leader-epoch-checkpoint` and the store, a start would expect the log to begin at 0.
+        // Write `leader-epoch-checkpoint`. Without that file and the store, recovery would expect the log to
+        // begin at 0.
         let mut new = State { epochs_changed: true, ..State::empty(offset, shared.clock.wall().0) };
         new.snapshots.latest = Some((offset, start.producers.clone()));
         start.apply_remote(&mut new);
@@ -134,8 +138,8 @@ impl Log {
         })
     }
 
-    /// Lowers the offset up to which the log counts as cleaned, before a truncation to `offset`. New records,
-    /// which are not cleaned, may get the offsets after it.
+    /// Lowers the offset up to which the log counts as cleaned before a truncation to `offset`, because new
+    /// records that have not been cleaned may reuse the later offsets.
     fn lower_cleaned(&self, offset: Offset) -> Result<(), Fault> {
         let cleaned = &self.reader.cleaned;
         let before = cleaned.fetch_min(offset, Ordering::Relaxed);
@@ -146,12 +150,13 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the state by a truncated one, and writes it to the store. Returns the old state.
-    /// `starts_over` is true if all batches go. The caller holds the lock `syncing`. The dir's checkpoint
-    /// lock is released before the first sync, so that the truncations of many logs share their waits.
+    /// Replaces the state with a truncated one, writes it to the store, and returns the old state.
+    /// `starts_over` is true if all batches are removed. The caller must hold the `syncing` lock. The log
+    /// directory's checkpoint lock is released before the first sync, so that concurrent truncations of many
+    /// logs can share their syncs.
     ///
-    /// Restores the old state if the disk is full. A truncation without the store's knowledge would be
-    /// unsafe: the next start could mistake new batches for the truncated ones.
+    /// Restores the old state if the disk is full. Truncating without updating the store would be unsafe,
+    /// because recovery could mistake new batches for the truncated ones.
     fn change_state(
         &self,
         checkpointing: MutexGuard<'_, ()>,
@@ -163,8 +168,8 @@ impl Log {
             let mut new = truncate(&mut state);
             new.truncations = state.truncations.wrapping_add(1);
             new.cuts = state.cuts.wrapping_add(1);
-            // After a power cut, a log start beyond the log end would empty the log. So a lower log start
-            // must be synced.
+            // A lowered log start must be synced, because after a power failure, the old log start could be
+            // beyond the log end, which would empty the log.
             let log_start = starts_over || new.log_start < state.log_start;
             let synced = log_start || state.recovery_point > new.log_end;
             (std::mem::replace(&mut *state, new), log_start, synced)
@@ -174,20 +179,22 @@ impl Log {
             return Err(fault);
         }
         drop(checkpointing);
-        // A start expects a checkpoint if it finds `leader-epoch-checkpoint`, even after a power cut.
+        // The checkpoint must be durable before `leader-epoch-checkpoint` is created, because recovery
+        // expects a checkpoint whenever it finds that file.
         if synced || !self.reader.path().join(crate::names::EPOCHS).exists() {
             let shared = &self.reader.shared;
             shared.stored_cuts.changed();
             self.change_files(|| shared.stored_cuts.sync(|| shared.store.sync()))?;
         }
-        // The store has the epochs, too. So the next checkpoint may write the file instead.
+        // The store also has the epochs, so a failed write can be left to the next checkpoint.
         if checkpoint::write_epochs(&self.reader).is_err() {
             self.reader.mark_dirty();
         }
         Ok(old)
     }
 
-    /// Goes back to the `old` state if the store had no room for the new one. Other faults break the log.
+    /// Reverts to the `old` state if the disk was too full to store the new one. After any other error, the
+    /// log accepts no more writes.
     fn restore_state(&self, mut old: State, fault: &Fault) {
         self.reader.mark_dirty();
         let mut state = self.reader.state.write();
@@ -204,8 +211,8 @@ impl Log {
         }
     }
 
-    /// Changes the files after the state has changed. A failure stops all further writes. The files then
-    /// contain batches behind the log end, and a new append would overwrite only the first of them.
+    /// Changes the files after the state has changed. A failure stops all further writes, because the files
+    /// then contain batches beyond the log end, and a new append would overwrite only the first of them.
     fn change_files(&self, change: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
         change().inspect_err(|_| self.reader.state.write().broken = true)
     }
@@ -286,8 +293,8 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
 }
 
 impl LogReader {
-    /// Finds the cut that removes every batch at or after `offset`. `offset` must be greater than the first
-    /// segment's base offset. `interval` is `index.interval.bytes`.
+    /// Finds the truncation point that removes every batch at or after `offset`, which must be greater than
+    /// the first segment's base offset. `interval` is `index.interval.bytes`.
     fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
         let place = self.state.read().segment_of(offset);
         let view = self.state.read().view(place).expect("a log has a segment");

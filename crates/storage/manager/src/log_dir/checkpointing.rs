@@ -1,4 +1,4 @@
-//! Checkpoints: write changes to the store, and offsets to Kafka's text files.
+//! Writes the checkpoints of changed logs to the store, and their offsets to Kafka's checkpoint files.
 
 use std::sync::{Arc, Weak};
 
@@ -10,8 +10,8 @@ use crate::{
     names,
 };
 
-/// Size in bytes from which a batch of changes is written. RocksDB must be able to store a batch in the
-/// reserve.
+/// Size in bytes at which a batch of changes is committed. It must be small enough for RocksDB to store a
+/// batch in the reserved disk space.
 const STEP: usize = 1 << 20;
 
 /// Writes one of Kafka's checkpoint files.
@@ -35,9 +35,9 @@ impl LogDir {
     }
 
     /// Writes the changes of all logs to the store, in batches of 1 MiB: recovery points, new index entries
-    /// and producer snapshots. Unchanged logs cost nothing. After a crash, a start verifies only the batches
-    /// behind these recovery points. Logs with many producers keep their old checkpoints while the disk is
-    /// full.
+    /// and producer snapshots. Unchanged logs cost nothing. After a crash, recovery verifies only the batches
+    /// after these recovery points. While the disk is full, logs with large producer snapshots keep their old
+    /// checkpoints.
     ///
     /// # Errors
     /// [`Fault`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
@@ -67,7 +67,8 @@ impl LogDir {
             }
             report.logs += described.len();
             report.bytes += changes.size_in_bytes();
-            // A start expects a checkpoint if it finds `leader-epoch-checkpoint`, even after a power cut.
+            // The checkpoint must be durable before `leader-epoch-checkpoint` is written, because recovery
+            // expects a checkpoint whenever it finds that file.
             let has_new_epochs = described.iter().any(|(reader, _)| reader.state.read().epochs_changed);
             if let Err(fault) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
                 for reader in before {
@@ -88,8 +89,8 @@ impl LogDir {
         done.map(|()| report)
     }
 
-    /// Writes `leader-epoch-checkpoint` of each log. Only logs with remote records wait for a sync, so only
-    /// they get threads.
+    /// Writes `leader-epoch-checkpoint` for each log. The file is only synced for logs with remote records,
+    /// so their number determines how many threads are used.
     fn write_epochs(&self, logs: Vec<&Arc<LogReader>>) -> Result<(), Fault> {
         let tiered = logs.iter().filter(|log| log.state.read().remote_start.is_some()).count();
         let write = |log: &Arc<LogReader>| checkpoint::write_epochs(log).inspect_err(|_| log.mark_dirty());
@@ -107,7 +108,7 @@ impl LogDir {
 
     /// Writes Kafka's own checkpoint files: recovery points, log start offsets and high watermarks. Kafka
     /// does so once a minute (`log.flush.offset.checkpoint.interval.ms` and similar settings). A Kafka broker
-    /// reads these files when it takes over the directory. Ottla reads the high watermarks at every start,
+    /// reads these files when it takes over the directory. Ottla reads the high watermarks at every startup,
     /// and the other offsets if its store is lost.
     ///
     /// # Errors
@@ -124,7 +125,8 @@ impl LogDir {
         self.write_cleaned_offsets()
     }
 
-    /// True if a stored high watermark may be too high until [`LogDir::write_kafka_checkpoints`].
+    /// True if a stored high watermark may be too high, which the next [`LogDir::write_kafka_checkpoints`]
+    /// corrects.
     #[must_use]
     pub fn has_lowered_high_watermarks(&self) -> bool {
         !self.shared.high_watermarks_file.too_high.lock().is_empty()

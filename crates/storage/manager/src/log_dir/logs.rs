@@ -48,8 +48,8 @@ impl LogDir {
     /// the first append creates the first segment. The directory of an interrupted creation is reused.
     ///
     /// # Errors
-    /// [`Fault::Exists`] if the partition has a log, or if a file has its name; another [`Fault`] if the disk
-    /// fails.
+    /// [`Fault::Exists`] if the partition already has a log, or if a file has the directory's name; another
+    /// [`Fault`] if the disk fails.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
@@ -72,11 +72,12 @@ impl LogDir {
         self.begin_log(&path, partition, topic_id, config, None)
     }
 
-    /// Creates a future log: a copy that will replace the partition's log in another log dir.
-    /// [`promote`](Self::promote) completes the replacement. The directory's name is the same as in Kafka.
+    /// Creates a future log: a copy that will replace the partition's log in another log directory.
+    /// [`promote`](Self::promote) completes the replacement. The directory is named as in Kafka.
     ///
     /// # Errors
-    /// [`Fault::Exists`] if the partition has a log in this dir; another [`Fault`] if the disk fails.
+    /// [`Fault::Exists`] if the partition has a log in this log directory; another [`Fault`] if the disk
+    /// fails.
     pub fn create_future(
         &self,
         partition: &TopicPartition,
@@ -109,7 +110,7 @@ impl LogDir {
             .forget_previous(partition)
             .and_then(|()| self.shared.files.with_room(|| text::replace(&file, text.as_bytes(), false)));
         prepared.inspect_err(|_| {
-            // If the removal fails, too, the next creation or the next start removes the directory.
+            // If this cleanup fails too, the next creation or the next startup removes the directory.
             let _ = leftovers::clear(path);
             let _ = fs::remove_dir(path);
         })?;
@@ -123,7 +124,8 @@ impl LogDir {
     /// directory and syncs the name. Sync the log's content first.
     ///
     /// # Errors
-    /// [`Fault::Exists`] if the partition has a log in this dir; another [`Fault`] if the disk fails.
+    /// [`Fault::Exists`] if the partition has a log in this log directory; another [`Fault`] if the disk
+    /// fails.
     pub fn promote(&self, log: &Log) -> Result<(), Fault> {
         let reader = log.reader();
         let _checkpoint = self.shared.checkpointing.lock();
@@ -139,7 +141,7 @@ impl LogDir {
         }
         fs::rename(&from, &to).map_err(Fault::io("rename", &from))?;
         if let Err(fault) = text::sync_path(&self.shared.path) {
-            // Revert the rename, because the partition's own log is still in the other dir.
+            // Revert the rename, because the partition's own log is still in the other log directory.
             let _ = fs::rename(&to, &from);
             return Err(fault);
         }
@@ -159,17 +161,17 @@ impl LogDir {
         Ok(())
     }
 
-    /// Syncs a log, renames its directory and syncs the new name. A copy in another dir can then replace the
-    /// log. Returns the new path. The next start deletes a directory with this name. The log counts as
-    /// removed until [`put_back`](Self::put_back).
+    /// Syncs a log and durably renames its directory to `-delete`, so that a copy in another log directory
+    /// can replace it. Returns the new path. If the directory still has this name at the next startup, it is
+    /// deleted. The log counts as removed until [`put_back`](Self::put_back) is called.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails. The directory then keeps its old name, unless reverting the rename fails
     /// too.
     pub fn put_aside(&self, log: &Log) -> Result<PathBuf, Fault> {
         let reader = log.reader();
-        // Acknowledgements may wait for a sync, which would fail after the rename. An error does not matter,
-        // because the copy is complete.
+        // Sync now, because acknowledgements may be waiting for a sync, which would fail after the rename. An
+        // error does not matter, because the copy is complete.
         let _ = reader.sync_up_to(reader.log_end());
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
@@ -210,9 +212,9 @@ impl LogDir {
         self.shared.forget(&reader)
     }
 
-    /// Sets aside a log that is not in the cluster metadata, as Kafka does. Its directory is renamed to
-    /// `<topic>-<partition>.<unique>-stray` and keeps its content. The broker ignores this directory when it
-    /// starts. Returns the new path.
+    /// Marks a log that is not in the cluster metadata as stray, as Kafka does. Its directory is renamed to
+    /// `<topic>-<partition>.<unique>-stray`, keeps its content, and is ignored at startup. Returns the new
+    /// path.
     ///
     /// # Errors
     /// [`Fault`] if the disk or the store fails.
@@ -239,8 +241,8 @@ impl LogDir {
         Ok((to, read))
     }
 
-    /// Deletes the store's entries of a missing log, so that later starts do not report it. Does nothing if
-    /// the partition has a new log in this dir.
+    /// Deletes the store's entries of a missing log, so that it is not reported again after a restart. Does
+    /// nothing if the partition has a new log in this log directory.
     ///
     /// # Errors
     /// [`Fault`] if the store fails.
@@ -274,8 +276,8 @@ mod tests {
         Batch::parse(&built, 0).expect("it was just built").stamp(0, 0)
     }
 
-    /// Without the sync, a power cut could restore the store's entries of a removed log. A new log with the
-    /// same name would then use these entries.
+    /// Without the sync, a power failure could bring back the store's entries of a removed log, and a new log
+    /// with the same name would use them.
     #[test]
     fn syncs_store_deletions_before_a_name_is_reused() {
         let (temporary, dir) = open();
@@ -301,7 +303,7 @@ mod tests {
         assert_eq!(syncs, 1);
         assert_eq!(create(1).0, 0, "one sync covers both logs");
 
-        // A move to another dir and back needs a sync, too.
+        // A move to another log directory and back needs a sync, too.
         dir.checkpoint().expect("checkpoints");
         let aside = dir.put_aside(&first).expect("renames");
         dir.remove_aside(first, aside).expect("removes");
@@ -313,12 +315,12 @@ mod tests {
         fs::create_dir(temporary.path().join("t-0")).expect("creates");
         assert_eq!(create(0).0, 1);
 
-        // Replacing a damaged copy that was set aside needs a sync, too.
+        // Replacing a corrupt copy that was renamed to `-stray` needs a sync, too.
         dir.shared.forget_checkpoint(&name(2)).expect("forgets");
         assert_eq!([create_future(2).0, create_future(3).0], [1, 0]);
     }
 
-    /// The copy of a deleted topic may be in the dir that the new topic uses.
+    /// The future log of a deleted topic may be in the log directory that the new topic uses.
     #[test]
     fn keeps_entries_of_new_log_when_old_copy_is_removed() {
         let (temporary, dir) = open();

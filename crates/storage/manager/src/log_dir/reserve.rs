@@ -1,12 +1,14 @@
-//! Disk space that each log dir reserves for the store.
+//! Disk space and inodes that each log directory reserves, so that it can recover from a full disk.
 //!
-//! A deletion frees space, but it first writes the new log start to the store. So the store must be able to
-//! write on a full disk. A file without content reserves the space, and is removed when the disk is full.
+//! Deleting segments frees space, but the new log start must be written to the store first, so the store must
+//! be able to write on a full disk. A preallocated file reserves that space, and is removed when the disk is
+//! full.
 //!
-//! A start creates files, so a few empty files also reserve inodes. Only a start removes them, because new
-//! segments would take their inodes.
+//! Startup creates files, so a few empty files also reserve inodes. They are only removed at startup, because
+//! new segments would otherwise use up the freed inodes.
 //!
-//! A clean stop writes small files. The freed reserve may be used up by then, so the stop has its own.
+//! A clean shutdown also writes small files. It has a separate reserve, because the space freed for the store
+//! may be used up by then.
 
 use std::{
     fs,
@@ -26,7 +28,7 @@ use crate::{
 const FILE: &str = "reserve";
 /// Number of reserved inodes.
 const INODES: u64 = 8;
-/// The reserve for a stop has the size of the store's reserve, divided by this number.
+/// The shutdown reserve is the size of the store's reserve divided by this number.
 const STOP_FRACTION: u64 = 16;
 
 impl LogDir {
@@ -48,7 +50,8 @@ impl LogDir {
         Ok((found.f_files > 0).then_some(found.f_favail))
     }
 
-    /// Reserves the disk space, once the disk has room. Reserves nothing if the file system cannot do so.
+    /// Allocates the reserve. Call it once the disk has enough free space. Reserves nothing if the file
+    /// system does not support preallocation.
     ///
     /// # Errors
     /// [`Fault`] if the disk is full or fails.
@@ -74,7 +77,7 @@ impl LogDir {
         Ok(())
     }
 
-    /// Reserves inodes for the next start, if the volume has a fixed number and can spare them.
+    /// Reserves inodes for the next startup, if the volume has a fixed number of them and enough are free.
     fn reserve_inodes(&self) {
         if self.free_inodes().is_ok_and(|free| free.is_some_and(|free| free > INODES)) {
             // The broker also works without them.
@@ -92,7 +95,8 @@ impl LogDir {
         remove_if_there(&path(self.path()))
     }
 
-    /// Reserves space for a clean stop, if as much stays free for the start. The start goes on otherwise.
+    /// Reserves space for a clean shutdown, but only if the same amount remains free for startup. Otherwise
+    /// startup continues without this reserve.
     pub(super) fn reserve_for_stop(&self) {
         if let (Ok(size), Ok(file)) = (self.reserve_size(), empty_stop_reserve(self.path())) {
             let size = size / STOP_FRACTION;
@@ -108,18 +112,19 @@ impl LogDir {
     pub fn make_room_for_stop(&self) -> Result<(), Fault> {
         drop(empty_stop_reserve(self.path()));
         self.free_reserve()?;
-        // The stop cannot wait for more room.
+        // Reopen the store however little space is free, because shutdown cannot wait for more.
         self.shared.store.reopen_if_needed(0)
     }
 }
 
-/// Frees the reserved space and inodes of the log dir `dir`, before its store is opened.
+/// Frees the reserved space and inodes of the log directory `dir`, before its store is opened.
 pub(crate) fn free(dir: &Path) -> Result<(), Fault> {
     drop(empty_stop_reserve(dir));
     inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove_if_there(&path))
 }
 
-/// Empties the file instead of removing it, so the next start needs no inode for it.
+/// Empties the shutdown reserve instead of removing its file, so that the next startup needs no new inode for
+/// it.
 fn empty_stop_reserve(dir: &Path) -> std::io::Result<fs::File> {
     fs::File::create(path(dir).with_extension("stop"))
 }

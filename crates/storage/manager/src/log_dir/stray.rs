@@ -1,5 +1,8 @@
-//! Keeps segments that may have the only copy of their records in `-stray` directories, which no start
-//! deletes.
+//! Preserves segments that may hold the only copy of their records in `-stray` directories, which startup
+//! never deletes.
+//!
+//! For example, before a replica discards its log to resync from the leader, its segments are moved to such a
+//! directory as an [`OldLog`]. The caller later deletes it or leaves it to the operator.
 
 use std::{
     fs,
@@ -19,10 +22,11 @@ use crate::{
     segment::survey::list_segments,
 };
 
-/// The file that marks a directory as an [`OldLog`]: topic id, partition, last leader epoch and log end.
+/// The file that marks a directory as an [`OldLog`]. It contains the topic id, the partition, the last leader
+/// epoch and the log end offset.
 const REFILL: &str = "refill";
 
-/// The files of a log that a refill is replacing.
+/// The files of a log that is being replaced by a resync from the leader.
 #[derive(Debug)]
 pub struct OldLog {
     /// The `-stray` directory.
@@ -44,7 +48,8 @@ impl OldLog {
         Some(Self { path, id, end: EpochEnd { epoch: epoch.parse().ok()?, end_offset: end.parse().ok()? } })
     }
 
-    /// Leaves the directory to the operator.
+    /// Keeps the directory for the operator as an ordinary `-stray` directory, which is no longer listed as
+    /// an old log.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails.
@@ -69,7 +74,7 @@ impl LogDir {
     /// # Errors
     /// [`Fault`] if the disk fails.
     pub fn delete_old_log(&self, old: &OldLog) -> Result<(), Fault> {
-        // With this ending, the next start finishes an interrupted deletion.
+        // If the deletion is interrupted, the `-delete` suffix makes the next startup finish it.
         let name = TopicPartition::new("refilled", old.id.partition);
         let to = self.path().join(names::aside(&name, self.shared.unique(old.id.topic), Aside::Delete));
         fs::rename(&old.path, &to).map_err(Fault::io("rename", &old.path))?;
@@ -88,9 +93,9 @@ impl Log {
         Ok(path)
     }
 
-    /// Keeps the segments that have some of `offsets` in a new `-stray` directory, and returns its path.
-    /// Those that begin after the first offset share their files with the log, which must remove them only as
-    /// a whole.
+    /// Preserves the segments that overlap `offsets` in a new `-stray` directory, and returns its path.
+    /// Segments that begin after the first offset are hard-linked instead of copied, so the log may delete
+    /// them but must not truncate them.
     ///
     /// # Errors
     /// [`Fault`] if the disk fails or is full.
@@ -111,11 +116,11 @@ impl Log {
         Ok(stray)
     }
 
-    /// Moves all segments into an [`OldLog`], and returns its path if they have any bytes. The caller must
-    /// truncate the whole log next, and then store [`Loss::End`]. A failed call can be repeated.
+    /// Moves all segments into an [`OldLog`] and returns its path, or `None` if they are all empty. The
+    /// caller must then truncate the whole log and store [`Loss::End`]. A failed call can be retried.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails, or has no room for a second log of this size.
+    /// [`Fault`] if the disk fails, or has no space for a second log of this size.
     pub fn set_aside(&mut self) -> Result<Option<PathBuf>, Fault> {
         let shared = std::sync::Arc::clone(&self.reader.shared);
         let files = list_segments(&self.reader.path())?;
@@ -128,10 +133,12 @@ impl Log {
             let note = format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
             text::replace(&path.join(REFILL), note.as_bytes(), true)?;
         }
-        // The files go first, because they are no prefix of the partition, as `Loss::End` claims.
+        // Remove the files before the loss is stored, because `Loss::End` claims that the log is a prefix of
+        // the partition, which is not true of these files.
         files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
         text::sync_path(&self.reader.path())?;
-        // Until the truncation, the checkpoint may have a log start that a loss has moved.
+        // Keep the former start of an earlier loss, because until the truncation the checkpoint may still
+        // have the later log start that this loss caused.
         self.set_loss(Some(match self.loss() {
             None | Some(Loss::End) => Loss::End,
             Some(earlier) => Loss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
@@ -144,7 +151,8 @@ impl Log {
     }
 }
 
-/// Gives a file a second name. Copies the file if the log will change it, or if the file system has no links.
+/// Creates a hard link to a file. Copies the file instead if the log will modify it, or if the file system
+/// does not support hard links.
 fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), Fault> {
     if !may_share || fs::hard_link(from, to).is_err() {
         check_room(from, fs::metadata(from).map_err(Fault::io("read the size of", from))?.len())?;

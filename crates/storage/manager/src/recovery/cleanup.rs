@@ -1,4 +1,4 @@
-//! The changes that a start makes to the files of a log, once it has decided to open the log.
+//! The changes that recovery makes to the files of a log, deferred until it has decided to open the log.
 
 use std::{fs, ops::Range};
 
@@ -11,7 +11,7 @@ use crate::{
     names,
 };
 
-/// Changes of segment files, which are named by their base offsets.
+/// Pending changes to segment files, which are identified by their base offsets.
 #[derive(Default)]
 pub(crate) struct Cleanup {
     /// Files that do not fit the log, and that an operator may have put there. They move to a `-stray`
@@ -19,7 +19,7 @@ pub(crate) struct Cleanup {
     pub(crate) strays: Vec<Offset>,
     /// Files to remove in this order, each with the reason.
     pub(crate) removed: Vec<(Offset, &'static str)>,
-    /// Torn ends, in bytes.
+    /// Byte ranges to truncate from the ends of segments, such as torn writes.
     pub(crate) cut: Vec<(Offset, Range<u64>)>,
     /// True if the log needs an empty file at its start.
     pub(crate) starts_anew: bool,
@@ -35,8 +35,8 @@ impl Cleanup {
                 fs::rename(&path, stray.join(names::segment(*base))).map_err(Fault::io("rename", &path))?;
             }
             tracing::warn!(
-                "{} has the offsets {} to {}. It cannot use the segments {:?}, because they are damaged, do not adjoin \
-                 these offsets, or were deleted on purpose. They are now in {}",
+                "{} has the offsets {} to {}. It cannot use the segments {:?}, because they are corrupt, are \
+                 not contiguous with these offsets, or were deleted on purpose. They were moved to {}",
                 log.partition(),
                 log.log_start(),
                 log.log_end() - 1,
@@ -50,13 +50,14 @@ impl Cleanup {
             remove_if_there(&path)?;
         }
         if !self.removed.is_empty() || !self.strays.is_empty() {
-            // The next checkpoint forgets these files, so they must not come back.
+            // Sync the directory, because the next checkpoint no longer lists these files and a power failure
+            // must not bring them back.
             text::sync_path(&reader.path())?;
         }
         for (base, torn) in &self.cut {
             let path = reader.segment_path(*base);
             let bytes = torn.end - torn.start;
-            tracing::warn!(path = %path.display(), position = torn.start, bytes, "removed a damaged end");
+            tracing::warn!(path = %path.display(), position = torn.start, bytes, "truncated a corrupt tail");
             let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
             file.set_len(torn.start).map_err(Fault::io("truncate", &path))?;
         }
@@ -64,7 +65,7 @@ impl Cleanup {
             // An empty file shows where the log begins, even if the store is lost.
             let path = reader.segment_path(log.log_start());
             fs::File::create(&path).map_err(Fault::io("create", &path))?;
-            // Without this file and the store, a start would expect the log to begin at 0.
+            // Without this file and the store, recovery would expect the log to begin at 0.
             text::replace(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
                 .or_else(Fault::unless_temporary)?;
         }

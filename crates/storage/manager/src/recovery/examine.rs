@@ -1,5 +1,9 @@
-//! Compares the files of a log with its last checkpoint: trusts the checkpoint as far as it is valid, and
-//! verifies the rest.
+//! Compares the files of a log with its last checkpoint, to find out whether records are missing.
+//!
+//! The checkpoint is trusted as far as it is valid, and the rest of the log is verified. If there is no valid
+//! checkpoint, because Kafka ran last or the store was lost, the expected offsets come from Kafka's
+//! checkpoint files instead. No segment is truncated here: those changes are collected in a [`Cleanup`],
+//! which the caller applies only if it opens the log.
 
 use std::{
     ops::Range,
@@ -37,7 +41,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// Returns the place of the partition's own log.
+    /// Returns the location of the partition's current log, as opposed to a future log.
     pub(crate) fn of(partition: &TopicPartition) -> Self {
         Self { partition: partition.clone(), future: None }
     }
@@ -50,7 +54,7 @@ impl Place {
     }
 }
 
-/// The results of [`examine`], beside the state of the log.
+/// The results of [`examine`] other than the state of the log.
 pub(crate) struct Examined {
     pub(crate) topic_id: TopicId,
     /// The checkpoint, if it is valid.
@@ -63,7 +67,7 @@ pub(crate) struct Examined {
     pub(crate) judgement: Judgement,
     /// See [`Rebuild::foreign`].
     pub(crate) foreign: Option<Offset>,
-    /// The end of the older segments that an operator has put back; 0 if there are none.
+    /// The end offset of the older segments that an operator has restored; 0 if there are none.
     pub(crate) put_back_end: Offset,
     pub(crate) findings: Findings,
     pub(crate) cleanup: Cleanup,
@@ -73,7 +77,7 @@ pub(crate) struct Examined {
 }
 
 impl Examined {
-    /// Returns the loss that this start has found in a log that ends at `log_end`.
+    /// Returns the loss that this recovery has found in a log that ends at `log_end`.
     pub(crate) fn loss(&self, log_end: Offset) -> Option<Loss> {
         let found = self.judgement.loss;
         let foreign = self.foreign.map(|_| Loss::Closed { end: log_end, missing: 0 });
@@ -97,7 +101,8 @@ pub(crate) fn list<'a>(offsets: impl IntoIterator<Item = &'a Range<Offset>>) -> 
     ranges.join(", ")
 }
 
-/// Returns the state that a log has after [`Cleanup::apply`]. Until then no segment loses a byte.
+/// Returns the state that a log will have after [`Cleanup::apply`]. No segment is truncated or removed before
+/// that call.
 pub(crate) fn examine(
     shared: &SharedDir,
     place: &Place,
@@ -113,7 +118,8 @@ pub(crate) fn examine(
         topic_id = mend_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
             .unwrap_or(topic_id);
     }
-    // A log without its topic id cannot use the checkpoint, but it must have the synced records.
+    // A log that has lost its topic id cannot use the checkpoint, but it must still contain the records that
+    // the checkpoint lists as synced.
     let nameless = if topic_id.is_zero() { parsed.clone() } else { None };
     let mut checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
     let entry = LogStart::read(&shared.store, partition, topic_id)?;
@@ -166,8 +172,8 @@ pub(crate) fn examine(
     Ok((state, found))
 }
 
-/// Writes `partition.metadata` again if its `text` is a shortened or slightly changed one for the
-/// checkpoint's topic. Returns that topic's id then.
+/// Repairs `partition.metadata` if its content `text` is a truncated or slightly corrupt version of the file
+/// for the checkpoint's topic. Returns that topic's id if it did.
 pub(crate) fn mend_topic_id(
     dir: &Path,
     text: &str,
@@ -176,20 +182,21 @@ pub(crate) fn mend_topic_id(
     let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
     let path = dir.join(names::PARTITION_METADATA);
     let expected = text::partition_metadata_text(id);
-    // Two random ids differ in almost all characters.
+    // Two random ids differ in almost all characters, so a few differences mean corruption and not another
+    // topic.
     if text.is_empty() || expected.chars().zip(text.chars()).filter(|(a, b)| a != b).count() > 2 {
         return Ok(None);
     }
     tracing::error!(
-        "{} is damaged. It is written again with the topic id {id}. Check the disk",
+        "{} is corrupt and is being rewritten with the topic id {id}. Check the disk",
         path.display()
     );
     text::replace(&path, expected.as_bytes(), true).or_else(Fault::unless_temporary)?;
     Ok(Some(id))
 }
 
-/// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log dir
-/// since.
+/// Returns the checkpoint of a log in the store. `None` if there is none, or if Kafka has used the log
+/// directory since it was written.
 pub(crate) fn stored_checkpoint(
     shared: &SharedDir,
     partition: &TopicPartition,
@@ -203,7 +210,7 @@ pub(crate) fn stored_checkpoint(
 
 /// False if no part of a checkpoint is valid.
 fn is_valid(checkpoint: &Checkpoint, topic_id: TopicId, listing: &Listing) -> bool {
-    // Kafka's index file beside the active segment means that Kafka has written to the log since.
+    // An `.index` file for the active segment means that Kafka has written to the log since the checkpoint.
     let active = checkpoint.segments.last().map_or(0, |segment| segment.base);
     checkpoint.topic_id == topic_id && listing.newest_kafka_index.is_none_or(|base| base < active)
 }
@@ -215,7 +222,7 @@ fn expected_by(
     listing: &Listing,
     start: Offset,
 ) -> Expected {
-    // Raft finds holes itself, and a snapshot may replace the first segments.
+    // Raft detects gaps in the metadata log itself, and a snapshot may replace its oldest segments.
     let first = match &*partition.topic == METADATA_TOPIC {
         true => listing.segments.first().map_or(0, |&(base, _)| base),
         false => checkpoint.next_needed(0),
@@ -223,8 +230,8 @@ fn expected_by(
     Expected { start: start.max(first), synced: checkpoint.recovery_point, gaps: Gaps::Known }
 }
 
-/// Returns the records that a log without a valid checkpoint must have, according to Kafka's text files.
-/// `nameless` is the checkpoint of a log that has lost its topic id.
+/// Returns the records that a log without a valid checkpoint must have, according to Kafka's checkpoint
+/// files. `nameless` is the checkpoint of a log that has lost its topic id.
 fn expected_by_texts(
     shared: &SharedDir,
     partition: &TopicPartition,
@@ -235,15 +242,17 @@ fn expected_by_texts(
 ) -> Result<Expected, Fault> {
     let texts = &shared.texts;
     let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
-    // A log that an earlier start could not open has had no checkpoint since.
+    // A log that an earlier startup could not open has not been checkpointed since, so it is treated as after
+    // a crash of Kafka.
     let last_run = if shared.losses.contains_key(partition) { Start::ForeignUnclean } else { shared.start };
-    // In a dir that Ottla has used last, the text may describe an earlier log of that name.
+    // If Ottla used the directory last, the recovery point in Kafka's file may describe an earlier log with
+    // the same name.
     let by_others = if last_run.ours() { None } else { flushed };
     let synced = nameless.map(|known| known.recovery_point).or(by_others);
     let first = listing.segments.first().map_or(0, |&(base, _)| base);
     let (first, normal) = match (listing.newest_kafka_index, last_run) {
         _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
-        // Kafka's followers also copy the gaps of their leaders.
+        // Any gap may be normal, because Kafka's followers also copy the gaps of their leaders.
         (Some(_), Start::Clean | Start::ForeignClean) => (first, Some(Offset::MAX)),
         (Some(_), Start::Killed | Start::ForeignUnclean) => (first, flushed.max(cleaned)),
         (None, _) => match nameless {
@@ -251,9 +260,11 @@ fn expected_by_texts(
             None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
         },
     };
-    // A gap behind the synced records is a torn end. They are known if the checkpoint has only lost its
-    // topic, and there are none before the first checkpoint, which is synced before `leader-epoch-checkpoint`
-    // appears.
+    // A gap after the synced records comes from a crash and simply ends the log, but this rule requires
+    // knowing which records were synced. That is known in two cases: the log has a checkpoint and has only
+    // lost its topic id, or it is too new to have a checkpoint, so that no records count as synced. A missing
+    // `leader-epoch-checkpoint` shows the latter, because the first checkpoint is synced before that file is
+    // created.
     let is_young = last_run == Start::Killed && !listing.has_epochs && !listing.has_kafka_files;
     let gaps = match normal {
         None if is_young || nameless.is_some() => Gaps::Known,
@@ -262,10 +273,11 @@ fn expected_by_texts(
     Ok(Expected { start: start.max(first), synced: synced.unwrap_or(0), gaps })
 }
 
-/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry moves with it. A log
-/// without this file is younger than the first checkpoint, and begins at 0.
+/// Returns the log start according to `leader-epoch-checkpoint`, whose first entry advances with the log
+/// start. A log without this file has not had its first checkpoint yet, and begins at 0.
 fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
-    // The epochs of a tiered log begin before its first segment.
+    // The epochs of a tiered log begin before its first segment, so a producer snapshot at that segment takes
+    // precedence.
     let first = listing.segments.first().map(|&(base, _)| base);
     if first.is_some_and(|base| dir.join(names::kafka_snapshot(base)).exists()) {
         return Ok(first);
@@ -289,8 +301,8 @@ fn stored_log_start(
     stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
 }
 
-/// Restores the remote records of a log. Returns the entry that must replace the one
-/// in the store.
+/// Restores the remote prefix of a log. Returns the log start entry that must replace the one in the store,
+/// if any.
 fn restore_remote(
     shared: &SharedDir,
     place: &Place,
@@ -304,7 +316,7 @@ fn restore_remote(
         entry.unwrap_or_default().apply_remote(state);
         return Ok(None);
     }
-    // Kafka may have moved both starts since we wrote them, up or down.
+    // Kafka may have moved the local and the remote start in either direction since we stored them.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
     let ours = if shared.start.ours() { entry.as_ref() } else { None };
     let start = ours.map(|entry| remote_before.map_or(entry.offset, Remote::start));

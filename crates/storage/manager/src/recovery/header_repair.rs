@@ -1,7 +1,9 @@
-//! Restores damaged batch headers that no index protects yet (docs/adr/0027).
+//! Repairs corrupt batch headers that no index digest covers yet (docs/adr/0027).
 //!
-//! A batch's checksum does not cover its base offset, length, leader epoch and format. The checksum and the
-//! batches around it still prove their values.
+//! A batch's checksum does not cover its base offset, length, leader epoch and magic byte, so a flipped bit
+//! in these fields could make recovery truncate the log or accept a wrong value. The correct values can still
+//! be derived: the length is the one with which the checksum matches, and the offset and epoch follow from
+//! the neighboring batches.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
@@ -13,16 +15,16 @@ use crate::{
     segment::scan::{At, Scanner},
 };
 
-/// Position of the format in a header. The fields before it are offset, length and leader epoch.
+/// Position of the magic byte in a header. The fields before it are offset, length and leader epoch.
 const FORMAT_AT: usize = 16;
 
-/// Number of bytes that one step of a search looks at.
+/// Number of bytes per read in the search for a batch's length.
 const PIECE: usize = 4096;
 
-/// Greatest length in bytes that a search finds.
+/// Greatest batch length in bytes that the search can find.
 const MAX_LENGTH: i32 = 16 << 20;
 
-/// The log before a batch.
+/// The end offset and leader epoch of the log before a batch.
 #[derive(Clone, Copy)]
 pub(crate) struct Before {
     pub(crate) end: Offset,
@@ -38,13 +40,13 @@ impl Before {
 
 /// Writes a restored header to its segment.
 pub(crate) fn write(path: &Path, position: u64, header: &BatchHeader) -> Result<(), Fault> {
-    tracing::warn!(path = %path.display(), position, "restored a damaged batch header: check the disk");
+    tracing::warn!(path = %path.display(), position, "repaired a corrupt batch header: check the disk");
     let file = File::options().write(true).open(path).map_err(Fault::io("open", path))?;
     file.write_all_at(&header.to_bytes(), position).map_err(Fault::io("repair", path))?;
     file.sync_data().map_err(Fault::io("sync", path))
 }
 
-/// Returns the true header of the batch at `position`, if it differs from the stored one.
+/// Returns the correct header of the batch at `position`, if it differs from the stored one.
 pub(crate) fn restore(
     scanner: &mut Scanner<'_>,
     position: u64,
@@ -67,7 +69,7 @@ pub(crate) fn restore(
         return Ok(None);
     }
     if !scanner.is_checksum_valid(position, &header)? {
-        // With a sound batch at its end, the length is right.
+        // If a valid batch follows, the length is correct and the corruption is elsewhere in this batch.
         if scanner.after_rotten(position, &header)?.is_some() {
             return Ok(None);
         }
@@ -78,7 +80,7 @@ pub(crate) fn restore(
     }
     let end = position + header.size_in_bytes() as u64;
     if let At::Batch(next) = scanner.at(end)? {
-        // The damage is in the next batch if the one after it disagrees.
+        // If the batch after the next one disagrees with it, the next batch is the corrupt one.
         let (agrees_on_offset, agrees_on_epoch) = match scanner.at(end + next.size_in_bytes() as u64)? {
             At::Batch(third) => (
                 third.base_offset == next.next_offset(),
@@ -89,7 +91,7 @@ pub(crate) fn restore(
         if next.base_offset == next_offset && agrees_on_offset {
             header.base_offset = before.end;
         }
-        // Old versions of Kafka have written batches without an epoch.
+        // Old versions of Kafka wrote batches without a leader epoch, so -1 is left unchanged.
         if before.epoch == Some(next.partition_leader_epoch)
             && agrees_on_epoch
             && header.partition_leader_epoch != -1
@@ -100,7 +102,8 @@ pub(crate) fn restore(
     Ok((header.to_bytes() != stored).then_some(header))
 }
 
-/// Returns the length with which the checksum is right, and `next_offset` or the end of the file follows.
+/// Searches for the batch length with which the checksum matches, and which is followed by `next_offset` or
+/// the end of the file.
 fn true_length(
     scanner: &mut Scanner<'_>,
     position: u64,
@@ -120,8 +123,9 @@ fn true_length(
         let length = i32::try_from(at - position - BatchHeader::LOG_OVERHEAD as u64);
         let (1.., Ok(batch_length @ ..=MAX_LENGTH)) = (step, length) else { return Ok(None) };
         if crc == header.crc && batch_length >= BatchHeader::MIN_LENGTH {
-            // A producer can give the first part of a batch the checksum of the whole, and hide a forged
-            // batch behind it. That part lacks records, unless they are compressed.
+            // A malicious producer can give a prefix of a batch the same checksum as the whole batch, and
+            // hide a forged batch after that prefix. Such a prefix is detected by its missing records, but
+            // not if they are compressed, so a compressed batch is never shortened.
             if batch_length < header.batch_length && !matches!(header.compression(), Ok(Codec::None)) {
                 return Ok(None);
             }

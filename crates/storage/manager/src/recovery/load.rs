@@ -33,11 +33,11 @@ use crate::{
     segment::{leftovers, write::PAGE},
 };
 
-/// Number of logs for which a start uses another thread. On a newly attached disk, each log waits for several
+/// Startup uses one thread for this many logs, because on a newly attached disk each log waits for several
 /// reads.
 const LOGS_PER_THREAD: usize = 4;
 
-/// Opens all logs on `threads` threads. With 0, the number of threads follows the number of logs.
+/// Opens all logs on `threads` threads. With 0, the number of threads is derived from the number of logs.
 pub(crate) fn load_all(
     shared: &Arc<SharedDir>,
     places: &[Place],
@@ -80,21 +80,22 @@ fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Re
             let dir = place.path(shared);
             tracing::warn!(path = %dir.display(), "removing an empty log whose creation was interrupted");
             leftovers::clear(&dir)?;
-            // A directory with other files stays, and later starts skip it, too.
+            // A directory that contains other files is kept, and later startups skip it too.
             let _ = fs::remove_dir(&dir);
             Ok(LoadReport::default())
         }
     });
     loaded.or_else(|fault| {
         if future.is_none() {
-            // Only the checkpoint tells a restored file from the remains of a truncation, which end the log.
+            // Keep the checkpoint after an overlap, because only the checkpoint can tell a restored file from
+            // the remains of a truncation, at which the log would end.
             let needs_checkpoint = matches!(fault, Fault::Overlap { .. }) && shared.start.ours();
             loader.failed(partition, fault)?;
             if needs_checkpoint {
                 return Ok(LoadReport::default());
             }
         } else if fault.is_damage() {
-            tracing::warn!("A copy of {partition} is damaged. It is renamed and kept: {fault}");
+            tracing::warn!("The future log of {partition} is corrupt and is renamed to -stray: {fault}");
             let stray = names::aside(partition, shared.unique(TopicId::ZERO), names::Aside::Stray);
             let from = place.path(shared);
             fs::rename(&from, shared.path.join(stray)).map_err(Fault::io("rename", &from))?;
@@ -102,7 +103,7 @@ fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Re
             return Err(fault);
         }
         // After a clean shutdown of this run, the old checkpoint would count as valid. Delete it, so that the
-        // next start verifies the whole log.
+        // next startup verifies the whole log.
         shared.forget_checkpoint(partition)?;
         Ok(LoadReport::default())
     })
@@ -130,7 +131,7 @@ pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<
     if start == 0 && leftovers::list(&dir)?.segments.iter().all(|&segment| segment == (0, 0)) {
         return Ok(None);
     }
-    // A power cut can leave zeros in a file that was not synced.
+    // A power failure can leave zeros in a file that was not synced.
     if text.trim_matches(|c: char| c == '\0' || c.is_whitespace()).is_empty() {
         return Ok(Some(TopicId::ZERO));
     }
@@ -150,14 +151,14 @@ pub(crate) fn load_one(
     let partition = &place.partition;
     let (mut state, found) = examine(shared, place, topic_id, &config)?;
     let stored = shared.stored_loss(partition, found.topic_id);
-    // Raft repairs the metadata log.
+    // The metadata log is never closed, because Raft repairs it.
     let new = if &*partition.topic == METADATA_TOPIC { None } else { found.loss(state.log_end) };
     let loss = Loss::merge(stored, new, state.log_start);
     if let Some(loss) = loss {
         let problem = if new.is_some() {
             found.problem()
         } else {
-            "an earlier start has found them missing".to_owned()
+            "an earlier startup found them missing".to_owned()
         };
         report_loss(shared, place, loss, &problem);
         if loss.is_closed() {
@@ -166,11 +167,13 @@ pub(crate) fn load_one(
         }
     }
     let mut log = Log::new(shared, partition, found.topic_id, state, place.future.clone(), config);
-    // The next start must judge a closed log as this one has. Without a checkpoint it needs a hint for that.
+    // The next startup must reach the same decision about a closed log. If there is no checkpoint, it needs
+    // the stored loss for that.
     let is_stored =
         if log.is_closed() { stored.is_some() || found.checkpoint.is_some() } else { loss == stored };
     if !is_stored {
-        // The next checkpoint hides a new loss, so the log must not open without this entry.
+        // The next checkpoint would hide a new loss, so the log must not be opened unless this entry is
+        // stored.
         let is_needed = new.is_some() && !log.is_closed();
         let result = shared.store_loss(partition, found.topic_id, loss);
         result.or_else(|fault| if is_needed { Err(fault) } else { fault.unless_temporary() })?;
@@ -188,25 +191,28 @@ pub(crate) fn load_one(
 fn report_loss(shared: &SharedDir, place: &Place, loss: Loss, problem: &str) {
     let consequence = match loss {
         Loss::Start { .. } => {
-            "The log now starts later. If its leader has the records, the replica copies the whole log again"
+            "The log now starts at a later offset. If the leader has the missing records, this replica \
+             replicates the whole log again"
         }
-        Loss::End | Loss::Salvaged { .. } => "The replica fetches them from another one if it can",
+        Loss::End | Loss::Salvaged { .. } => "They are fetched from another replica if possible",
         Loss::Closed { .. } => {
-            "The log stays closed and unchanged until another replica leads. If there is none, stop the broker and \
-             restore the files, or give up the records with an unclean election or `ottla storage salvage`"
+            "The log stays closed and unchanged until another replica leads. If there is none, stop the \
+             broker and restore the files, or discard the missing records with an unclean election or \
+             `ottla storage salvage`"
         }
     };
     let path = place.path(shared);
     tracing::error!("{} has lost records: {problem} in {}. {consequence}", place.partition, path.display());
 }
 
-/// Restores the producers of a log whose files are in order, and passes the log to `loader`.
+/// Restores the producer state of a log whose files need no more changes, and passes the log to `loader`.
 pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLoader>) -> Result<(), Fault> {
     let reader = log.reader();
     let shared = &reader.shared;
     let checkpoint = found.checkpoint.as_ref();
     if found.has_invalid_checkpoint {
-        // The checkpoint no longer matches the files. Delete it, or a start after a kill would use it.
+        // The checkpoint no longer matches the files. Delete it, because recovery after a crash would
+        // otherwise use it.
         shared.forget_checkpoint(log.partition())?;
     }
     if found.has_kafka_files && (checkpoint.is_none() || found.report.truncated_bytes > 0) {
@@ -222,13 +228,14 @@ pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLo
     producers::restore(&log, checkpoint, &found.findings, &mut *loader)?;
     let was_closed = reader.state.write().closed.take().is_some();
     if was_closed {
-        // The file has kept the high watermark from before the loss, which new batches must not inherit.
+        // `replication-offset-checkpoint` still has the high watermark from before the loss, which must not
+        // apply to new batches.
         shared.high_watermarks_file.lowered(log.partition());
         shared.correct_high_watermark(log.partition())?;
     }
     if found.is_stale || was_closed {
-        // Replace the stale checkpoint now, not at the next regular one. A start in between could mistake new
-        // batches at the same offsets for the lost ones.
+        // Replace the stale checkpoint now instead of at the next regular one, because a restart in between
+        // could mistake new batches at the same offsets for the lost ones.
         let _one_at_a_time = shared.checkpointing.lock();
         let is_shorter = checkpoint.is_some_and(|stale| log.log_end() < stale.recovery_point);
         checkpoint::write_one(&reader, false, is_shorter || was_closed)?;
@@ -243,21 +250,21 @@ pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLo
     Ok(())
 }
 
-/// Links the segments that an operator has put back into a second directory. Retention may be about to delete
-/// them, and so does a follower whose leader no longer has them.
+/// Preserves the segments that an operator has restored by hard-linking them into a `-stray` directory.
+/// Retention may be about to delete them, and so does a follower whose leader no longer has them.
 fn keep_put_back(log: &Log, end: Offset) -> Result<(), Fault> {
     let path = log.keep_segments(Offset::MIN..end)?;
     tracing::warn!(
-        "{} has its records before offset {end} again. Retention or its leader may delete them, so {} also has \
-         these files. Delete that directory when you no longer need it",
+        "{} has its records before offset {end} again. Because retention or its leader may delete them, the \
+         restored files are also kept in {}. Delete that directory when you no longer need it",
         log.partition(),
         path.display()
     );
     Ok(())
 }
 
-/// Begins to read the page that the next append continues. Otherwise, on a newly attached disk, the first
-/// appends to many logs would each wait for that read.
+/// Prefetches the partly filled page that the next append will write to. On a newly attached disk, the first
+/// append to each log would otherwise wait for that read.
 fn prefetch_last_page(log: &Log) {
     let (base, size) = {
         let state = log.reader.state.read();

@@ -8,16 +8,16 @@ use parking_lot::Mutex;
 
 use crate::{config::LogConfig, error::Fault, log::Log, recovery::loss::MissingLog};
 
-/// Receives the logs of a dir while [`crate::LogDir::load`] opens them on several threads.
+/// Receives the logs of a log directory while [`crate::LogDir::load`] opens them on several threads.
 pub trait Loader: Sync {
     /// Called once per log, on a recovery thread, before the log is opened.
     ///
     /// `topic_id` is [`TopicId::ZERO`] if the log's `partition.metadata` is missing; see [`Log::adopt`].
     fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader>;
 
-    /// Called for a future log: a copy that will replace the partition's log in another dir. Return `None` to
-    /// leave the log closed and unchanged. A damaged future log is renamed to `-stray`, because another copy
-    /// exists.
+    /// Called for a future log: a copy that will replace the partition's log in another log directory. Return
+    /// `None` to leave the log unopened and unchanged. A corrupt future log is renamed to `-stray`, because
+    /// another copy exists.
     fn begin_future(
         &self,
         partition: &TopicPartition,
@@ -27,8 +27,9 @@ pub trait Loader: Sync {
         None
     }
 
-    /// Called for a log that the last run has left in this dir, and whose directory is gone. It may have
-    /// moved to another dir. See [`LogDir::forget_missing`](crate::LogDir::forget_missing).
+    /// Called for a log that was in this log directory during the last run, but whose directory is gone. It
+    /// may have moved to another log directory. See
+    /// [`LogDir::forget_missing`](crate::LogDir::forget_missing).
     fn missing(&self, log: MissingLog) {
         let _ = log;
     }
@@ -37,7 +38,7 @@ pub trait Loader: Sync {
     /// logs.
     ///
     /// # Errors
-    /// Return the fault to stop loading. The default implementation does this.
+    /// Return the error to stop loading, as the default implementation does.
     fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {
         let _ = partition;
         Err(fault)
@@ -107,7 +108,7 @@ impl PartitionLoader for Collect {
     }
 }
 
-/// Numbers about the loading of a log dir.
+/// Statistics about the loading of a log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoadReport {
     /// Number of opened logs.
@@ -116,7 +117,7 @@ pub struct LoadReport {
     pub recovered: usize,
     /// Bytes with verified checksums.
     pub checked_bytes: u64,
-    /// Bytes removed from damaged or incomplete ends of logs.
+    /// Bytes truncated from corrupt or incomplete ends of logs.
     pub truncated_bytes: u64,
 }
 

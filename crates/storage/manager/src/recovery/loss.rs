@@ -1,7 +1,7 @@
-//! Stores that a log has lost records, and finds logs whose directories are gone.
+//! Records in the store that a log has lost records, and finds logs whose directories are gone.
 //!
-//! A checkpoint describes a log as it is. So the loss has an entry of its own, which stays until the log's
-//! owner has the records again.
+//! A checkpoint describes only the current content of a log, so the next checkpoint would hide the loss. The
+//! loss therefore has a separate entry, which is kept until the replica has the records again.
 
 use std::{collections::HashSet, ops::ControlFlow};
 
@@ -27,7 +27,7 @@ pub struct MissingLog {
     pub partition: TopicPartition,
     /// Id of its topic; [`TopicId::ZERO`] if it is unknown.
     pub topic_id: TopicId,
-    /// The log had all records before this offset on disk.
+    /// The last known recovery point: all records before this offset were on disk.
     pub synced: Offset,
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
 
 fn decode(value: &[u8]) -> Option<(TopicId, Loss)> {
     let (id, mut rest) = value.split_first_chunk()?;
-    // An entry of another version still shows that the log is broken.
+    // Even an entry that this version cannot decode shows that the log is incomplete.
     let loss = Loss::read(&mut rest).flatten().unwrap_or(Loss::Salvaged { former_start: None, gap: 0 });
     Some((TopicId(uuid::Uuid::from_bytes(*id)), loss))
 }
@@ -55,8 +55,8 @@ impl SharedDir {
         self.losses.get(partition).filter(|(id, _)| is_meant(*id)).map(|(_, loss)| *loss)
     }
 
-    /// Stores a loss and syncs it, because a start must not take a broken log for a whole one. The end of a
-    /// loss only waits for the next [`sync_store`](Self::sync_store).
+    /// Stores a loss and syncs it, because after a restart an incomplete log must not be mistaken for a
+    /// complete one. Clearing a loss is not synced until the next [`sync_store`](Self::sync_store).
     pub(crate) fn store_loss(
         &self,
         partition: &TopicPartition,
@@ -77,20 +77,20 @@ impl SharedDir {
 }
 
 impl Log {
-    /// Returns the records that this log has lost, as this start or an earlier one has found.
+    /// Returns the loss of records that was detected for this log, at this startup or an earlier one.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.loss.as_deref().copied()
     }
 
-    /// True if this empty log only stands in for files that contradict their checkpoint. It must get no
-    /// records before [`set_aside`](Self::set_aside).
+    /// True if the log's files contradict their checkpoint, and this empty log is only a placeholder for
+    /// them. Nothing may be appended to it before [`set_aside`](Self::set_aside).
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.reader.state.read().closed.is_some()
     }
 
-    /// Stores a loss, or that it is over. The latter survives a power cut only after
+    /// Stores a loss, or clears it with `None`. Clearing survives a power failure only after
     /// [`LogDir::sync_store`](crate::LogDir::sync_store).
     ///
     /// # Errors
@@ -112,7 +112,7 @@ impl LogReader {
     }
 }
 
-/// Returns the logs that the last run has left, except those in `present`.
+/// Returns the logs that had records in the last run but are not in `present`.
 pub(crate) fn missing(
     shared: &SharedDir,
     present: &HashSet<&TopicPartition>,
@@ -127,7 +127,7 @@ pub(crate) fn missing(
         if let Some(name) = names::parse_key(key).filter(is_gone)
             && let Some(checkpoint) = Checkpoint::from_bytes(value)
         {
-            // A log that was being refilled has had records, whatever its checkpoint says.
+            // A log that was being resynced had records before, even if its checkpoint shows none.
             let earlier = Offset::from(shared.losses.contains_key(&name));
             missing.push((name, checkpoint.topic_id, checkpoint.recovery_point.max(earlier)));
         }

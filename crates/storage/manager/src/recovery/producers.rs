@@ -1,4 +1,4 @@
-//! Restores the producers of a log for its owner: a valid snapshot, and the batches after it.
+//! Restores the producer state of a log for its owner, from a valid snapshot and the batches after it.
 
 use std::ops::Range;
 
@@ -25,12 +25,12 @@ const SYNCED: u8 = 1;
 /// Receives the header of each batch, and the whole of a control batch.
 type Visit<'a> = dyn FnMut(&BatchHeader, Option<&Batch>) + 'a;
 
-/// The results of a start's verification that concern the producers.
+/// What the verification during recovery found out that matters for the producer state.
 #[derive(Default)]
 pub(crate) struct Findings {
-    /// Batches from this offset on concern no producer, and need no second read.
+    /// Batches from this offset on do not affect the producer state, and need not be read again.
     pub(crate) quiet_from: Offset,
-    /// True if a damaged batch was kept.
+    /// True if a corrupt batch was kept in the log.
     pub(crate) has_damage: bool,
 }
 
@@ -50,9 +50,9 @@ pub(crate) fn restore(
         None => Snapshots::default(),
     };
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
-        // A snapshot before the log start is useless: batches between the two may be deleted. A snapshot at
-        // the log start can have open transactions. As in Kafka, a start forgets them, unless their
-        // records are in remote storage.
+        // A snapshot before the log start is useless, because the batches between the two may be deleted. A
+        // snapshot at the log start can have open transactions. As in Kafka, they are dropped at startup,
+        // unless their records are in remote storage.
         let latest = reader.producers_at_start()?.map(|producers| (log_start, producers));
         snapshots = Snapshots { latest, version: 1, ..Snapshots::default() };
     }
@@ -62,7 +62,7 @@ pub(crate) fn restore(
     let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
     let seen = match known.is_some() || has_damage {
         true => replay_verified(reader, from..quiet_from, visit)?,
-        // The start has just read these headers, and no index knows better ones.
+        // Verification would find nothing, because the index was just built from these same headers.
         false => replay(reader, from..quiet_from, visit)?,
     };
     if whole {
@@ -93,8 +93,8 @@ pub(crate) fn valid_snapshots(
         let offset = match offset <= valid_to {
             true if quiet => offset.max(checkpoint.log_end.min(valid_to)),
             true => offset,
-            // An empty snapshot means that no producer with an id has written. So the snapshot is valid for
-            // every earlier offset, too.
+            // An empty snapshot means that no producer with an id has written, so it is also valid for every
+            // earlier offset.
             false if bytes.is_empty() => valid_to,
             false => continue,
         };
@@ -109,7 +109,7 @@ pub(crate) fn valid_snapshots(
     Ok(snapshots)
 }
 
-/// Same as [`replay`], but skips damaged batches. [`LogReader::damage`] then has them.
+/// Same as [`replay`], but skips corrupt batches, which [`LogReader::damage`] then reports.
 pub(crate) fn replay_verified(
     reader: &LogReader,
     offsets: Range<Offset>,
@@ -125,7 +125,7 @@ pub(crate) fn replay_verified(
             Ok((header.next_offset() >= offsets.end).then_some(()))
         })?;
     }
-    // The damaged batches may concern producers.
+    // The corrupt batches may have come from producers with ids.
     Ok(seen || !reader.damage().is_empty())
 }
 

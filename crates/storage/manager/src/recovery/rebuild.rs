@@ -1,6 +1,8 @@
 //! Rebuilds the list of a log's segments from its files and its last checkpoint.
 //!
-//! No file is cut or removed here, because the log may turn out to be one that must stay closed.
+//! Segments are skipped as far as the checkpoint covers them up to its recovery point. All other batches are
+//! scanned to rebuild the indexes and to find the end of the valid data. No file is truncated or removed
+//! here, because the log may turn out to have lost records, and must then stay unchanged.
 
 use std::{
     fs,
@@ -58,7 +60,7 @@ pub(crate) struct Rebuild<'a> {
     /// Base offset of the last verified batch of each epoch.
     pub(crate) last_of: Vec<(i32, Offset)>,
     pub(crate) findings: Findings,
-    /// Base offset of the first file that has other synced batches than the checkpoint describes.
+    /// Base offset of the first file whose synced batches differ from those that the checkpoint describes.
     pub(crate) foreign: Option<Offset>,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
@@ -116,16 +118,18 @@ impl<'a> Rebuild<'a> {
     ) -> Result<Judgement, Fault> {
         let found = self.verify(listing, cleanup)?;
         let judgement = judge(expected, &found);
-        // A crash rarely loses the oldest file and keeps later ones, and a clean stop loses none.
+        // Keep the files as strays if a crash is an unlikely cause: a crash rarely loses the oldest file but
+        // keeps later ones, and a clean shutdown loses none.
         let is_first_gone =
             judgement.keep == 0 && found.first().is_some_and(|first| first.base > expected.start);
         let keeps_files =
             (is_first_gone || self.shared.start == Start::Clean) && &*self.partition.topic != METADATA_TOPIC;
-        // Newest first: after a crash, the remaining files still show the same damage.
+        // Newest first, so that if a crash interrupts the removal, the remaining files still show the same
+        // corruption.
         for (base, size) in listing.segments.drain(judgement.keep..).rev() {
             match keeps_files && size > 0 {
                 true => cleanup.strays.push(base),
-                false => cleanup.removed.push((base, "it lies behind the log end")),
+                false => cleanup.removed.push((base, "it is beyond the log end")),
             }
             self.report.truncated_bytes += size;
         }
@@ -137,7 +141,7 @@ impl<'a> Rebuild<'a> {
             }
         }
         if judgement.keep < found.len() {
-            // Another segment is the active one now.
+            // Rebuild from the remaining files, because another segment is now the active one.
             let report = self.report;
             *self = Self::new(self.shared, self.partition, self.dir, self.config, self.checkpoint);
             self.verify(listing, cleanup)?;
@@ -171,8 +175,8 @@ impl<'a> Rebuild<'a> {
         Ok(found)
     }
 
-    /// Fails if `segment` overlaps an `earlier` one. The log would end there, and lose this and all later
-    /// files.
+    /// Fails if `segment` overlaps an `earlier` one. The log would otherwise end there, and this file and all
+    /// later ones would be removed.
     fn refuse_overlap(
         &self,
         earlier: &[recovery::Segment],
@@ -193,15 +197,17 @@ impl<'a> Rebuild<'a> {
         Ok(())
     }
 
-    /// True if compaction was about to replace a segment, and the segment before now has its offsets. A power
-    /// cut can keep the new segment's name and still restore an old one.
+    /// True if compaction was about to replace this segment, and the preceding segment now contains its
+    /// offsets. A power failure can preserve the rename of the new segment but undo the removal of an old
+    /// one.
     fn is_replaced(&self, base: Offset) -> bool {
         let sealed = self.checkpoint.and_then(|checkpoint| checkpoint.segments.split_last());
         let is_marked = |segment: &SegmentRecord| segment.base == base && segment.size == UNVERIFIED;
         base < self.log_end && sealed.is_some_and(|(_, sealed)| sealed.iter().any(is_marked))
     }
 
-    /// True if a segment has other synced batches than the checkpoint describes, as a file from a backup may.
+    /// True if the synced batches of a segment differ from those that the checkpoint describes, which can
+    /// happen with a file from a backup.
     fn is_foreign(&self, segment: &Segment) -> bool {
         let Some(checkpoint) = self.checkpoint else { return false };
         let differs = |(place, end): (usize, Offset)| {
@@ -248,7 +254,8 @@ impl<'a> Rebuild<'a> {
         Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
     }
 
-    /// Returns the offset at which the checkpoint expects the next file, if it knows this file as it is.
+    /// Returns the offset at which the checkpoint expects the next file, provided that this file matches the
+    /// checkpoint.
     fn known_end(&self, base: Offset, size: u64) -> Option<Offset> {
         let checkpoint = self.checkpoint?;
         let (place, _) = self.known(base)?;
@@ -261,7 +268,7 @@ impl<'a> Rebuild<'a> {
     fn known(&self, base: Offset) -> Option<(usize, Offset)> {
         let checkpoint = self.checkpoint?;
         let place = checkpoint.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
-        // After a failed append, a new segment can begin behind the log end.
+        // After a failed append, a new segment can begin beyond the log end.
         let next = checkpoint.segments.get(place + 1).map_or(Offset::MAX, |next| next.base);
         Some((place, next.min(checkpoint.log_end)))
     }
@@ -364,7 +371,7 @@ impl<'a> Rebuild<'a> {
         Ok(Index::from_chunks(checkpoint.index_interval, end, checkpoint.index_entries, &chunks))
     }
 
-    /// Verifies the batches from the segment's current size on, up to a torn end.
+    /// Verifies the batches from the segment's current size on, up to the end of the file or a torn write.
     fn check(
         &mut self,
         segment: &mut Segment,
@@ -378,7 +385,8 @@ impl<'a> Rebuild<'a> {
         }
         let path = self.path(segment.base);
         let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
-        // The metadata log can be opened after `LogDir::load`, and its unverified part is small.
+        // Always read the metadata log from the disk instead of the page cache: it can be opened after
+        // `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
         let is_metadata = &*self.partition.topic == METADATA_TOPIC;
         if checksums && (self.shared.witness.is_doubted() || is_metadata) {
             size = sync_failure::drop_cache(&file, &path)?.unwrap_or(size);
@@ -388,7 +396,8 @@ impl<'a> Rebuild<'a> {
         let mut window = std::mem::take(&mut self.window);
         let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);
         let read = |e| Fault::io("read", &path)(e);
-        // Raft repairs the metadata log. The offsets of a segment that overlaps the one before prove nothing.
+        // Headers are not repaired in the metadata log, which Raft repairs, or in a segment that overlaps the
+        // previous one, whose offsets cannot serve as evidence.
         let may_restore = checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
         let torn = loop {
             let position = segment.size;
@@ -425,7 +434,8 @@ impl<'a> Rebuild<'a> {
                 let next = scanner.after_rotten(position, &header).map_err(read)?;
                 let next = if is_metadata { None } else { next };
                 let Some(next) = next else { break Some("a checksum is wrong") };
-                // The batch stays for a repair. Reads must verify it, and its timestamp may be wrong.
+                // Keep the corrupt batch so that it can be repaired. Reads must verify it, and its timestamp
+                // may be wrong.
                 let end = position + header.size_in_bytes() as u64;
                 *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
                 let now = self.shared.clock.wall().0;
@@ -493,8 +503,8 @@ impl<'a> Rebuild<'a> {
             return State::empty(base.map_or(0, |c| c.log_end), now);
         };
         let mut state = State::empty(first.base, now);
-        // If the last file is unchanged, the checkpoint's log end is right. After a truncation, the log end
-        // can lie behind the last batch.
+        // If the last file is unchanged, use the checkpoint's log end, because after a truncation the log end
+        // can be beyond the last batch.
         let whole = !self.stale && self.report.truncated_bytes == 0 && self.report.recovered == 0;
         let unchanged = self.checkpoint.filter(|c| {
             whole
@@ -510,7 +520,7 @@ impl<'a> Rebuild<'a> {
             None => self.shared.texts.recovery_points.get(self.partition).copied().unwrap_or(0),
         };
         state.recovery_point = synced.clamp(first.base.min(state.log_end), state.log_end);
-        // Removed files come back after a power cut unless the directory is synced.
+        // Removed files can reappear after a power failure unless the directory is synced.
         state.names_unsynced =
             state.recovery_point < state.log_end || self.report.truncated_bytes > 0 || self.stale;
         state.unsynced_bytes = self.report.checked_bytes;

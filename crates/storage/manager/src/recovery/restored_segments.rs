@@ -1,4 +1,9 @@
-//! Segment files from before the log start. An operator may have put them back after freeing disk space.
+//! Handles segment files that are older than the first segment in the checkpoint.
+//!
+//! An operator may have moved such files away to free disk space and then restored them, or they may be left
+//! over from an interrupted deletion. Intact files that lead up to the log without a gap become part of it
+//! again, unless their records were deleted on purpose. Leftovers are removed, and all other files move to a
+//! `-stray` directory.
 
 use std::path::Path;
 
@@ -16,8 +21,8 @@ use crate::{
     store::clean_shutdown::Start,
 };
 
-/// Adds the older files that continue the log to its checkpoint, and takes all other older files out of
-/// `listing`. `deleted` is the log start that the broker has stored before a deletion of its own.
+/// Adds the older files that lead up to the log to its checkpoint, and takes all other older files out of
+/// `listing`. `deleted` is the log start that the broker stored before it deleted segments itself.
 pub(crate) fn sort_out(
     (partition, dir, start): (&TopicPartition, &Path, Start),
     deleted: Option<Offset>,
@@ -27,7 +32,8 @@ pub(crate) fn sort_out(
 ) -> Result<(), Fault> {
     let first = checkpoint.segments[0].base;
     let mut older = listing.segments.partition_point(|&(base, _)| base < first);
-    // A log start within a segment is always deliberate. Kafka stores no other.
+    // A log start inside a segment always comes from a deliberate deletion, and it is the only kind that
+    // Kafka stores.
     let deleted = deleted.unwrap_or(if checkpoint.log_start > first { checkpoint.log_start } else { 0 });
     let is_metadata = &*partition.topic == METADATA_TOPIC;
     while let Some(&(base, size)) = listing.segments[..older].last()
@@ -38,13 +44,13 @@ pub(crate) fn sort_out(
         checkpoint.log_start = deleted.max(base);
         older -= 1;
     }
-    // A crash can interrupt a deletion, and a power cut can undo it.
+    // A crash can interrupt a deletion, and a power failure can undo it.
     let was_deleting = is_metadata || (start == Start::Killed && checkpoint.names_unsynced);
     let older: Vec<_> = listing.segments.drain(..older).collect();
     let ends = older.iter().skip(1).map(|&(next, _)| next).chain([checkpoint.segments[0].base]);
     for (&(base, size), end) in older.iter().zip(ends) {
         if size == 0 || (was_deleting && (is_metadata || end <= deleted)) {
-            cleanup.removed.push((base, "it lies before the log start"));
+            cleanup.removed.push((base, "it is before the log start"));
         } else {
             cleanup.strays.push(base);
         }
@@ -52,7 +58,7 @@ pub(crate) fn sort_out(
     Ok(())
 }
 
-/// Makes `file` the first segment of the checkpoint. Returns false if it is damaged, or does not end where
+/// Makes `file` the first segment of the checkpoint. Returns false if it is corrupt, or does not end where
 /// the log begins.
 fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Fault> {
     let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();

@@ -1,4 +1,8 @@
-//! Blocks: the batches between two index entries. Finds the damaged ones among them (docs/adr/0027).
+//! Verifies blocks, the batches between two index entries, and locates corruption in them (docs/adr/0027).
+//!
+//! A batch's own checksum does not cover its base offset, length and leader epoch. The index therefore keeps
+//! a running digest of these fields and of each batch's checksum. A block is intact if all its checksums are
+//! valid and its headers lead from the digest at its beginning to the digest at its end.
 
 use std::{io, ops::Range};
 
@@ -7,7 +11,7 @@ use ottla_types::{LeaderEpoch, Offset};
 
 use crate::segment::scan::Scanner;
 
-/// Knowledge about a block that does not come from its file.
+/// What the index knows about a block, independently of the segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Block {
     /// Positions in the segment file.
@@ -20,10 +24,10 @@ pub(crate) struct Block {
     pub(crate) has_gaps: bool,
 }
 
-/// Bytes of a block, by their position in the block, and the offsets in them.
+/// A byte range relative to the beginning of a block, and the offsets that it contains.
 pub(crate) type Span = (Range<usize>, Range<Offset>);
 
-/// Adds the fields before a batch's checksummed part to a digest.
+/// Adds a batch's base offset, length, leader epoch and checksum to a digest.
 pub(crate) fn digest(before: u32, header: &BatchHeader) -> u32 {
     let mut fields = [0; 20];
     fields[..8].copy_from_slice(&header.base_offset.to_le_bytes());
@@ -43,7 +47,7 @@ pub(crate) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, &[
     })
 }
 
-/// True if the checksum of a batch is right.
+/// True if the checksum of a batch is valid.
 pub(crate) fn is_sound((header, batch): &(BatchHeader, &[u8])) -> bool {
     crc32c::crc32c(&batch[BatchHeader::CRC_FROM..]) == header.crc
 }
@@ -87,14 +91,15 @@ impl Block {
         batches.fold((self.digests[0], 0), add) == (self.digests[1], self.len())
     }
 
-    /// Returns the parts that cannot be proven whole, in order. `epochs` are the log's epochs with their
-    /// first offsets.
+    /// Returns the spans that cannot be proven intact, in order. `epochs` are the log's leader epochs with
+    /// their start offsets.
     pub(crate) fn damage(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Vec<Span> {
         if self.has_whole_headers(bytes) {
             return self.wrong_checksums(bytes);
         }
         let all = (0..self.len(), self.offsets.clone());
-        // In a log with gaps, a changed offset can look right.
+        // If the offsets have gaps, a corrupt offset can look plausible, so the whole block counts as
+        // corrupt.
         vec![if self.has_gaps { all } else { self.between_whole_ends(bytes, epochs).unwrap_or(all) }]
     }
 
@@ -112,8 +117,8 @@ impl Block {
         found
     }
 
-    /// Returns the part between the batches whose offsets continue from the block's begin, and those that
-    /// lead to its end.
+    /// Narrows down the corruption to the span between the valid batches at the beginning of the block and
+    /// the valid batches that lead up to its end.
     fn between_whole_ends(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Option<Span> {
         let (start, first) = follow(bytes, self.offsets.start, epochs);
         if start == bytes.len() {
@@ -131,7 +136,7 @@ impl Block {
     }
 }
 
-/// Follows sound batches with consecutive offsets and the expected epochs. Returns the position and the
+/// Follows valid batches with consecutive offsets and the expected epochs. Returns the position and the
 /// offset after them.
 fn follow(bytes: &[u8], mut offset: Offset, epochs: &[(LeaderEpoch, Offset)]) -> (usize, Offset) {
     let mut at = 0;

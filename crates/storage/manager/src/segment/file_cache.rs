@@ -24,7 +24,7 @@ use crate::{
 /// Maximum number of files closed at a time when the system is out of file descriptors.
 const MADE_ROOM: usize = 8;
 
-/// Number of open files that a log dir must be allowed for each thread that waits for its disk.
+/// A job may use one disk thread for this many files in the log directory's limit on open files.
 const FILES_PER_THREAD: usize = 12;
 
 /// State of one segment that readers and the writer share: its open file and its index.
@@ -119,8 +119,8 @@ impl Files {
         Ok(file)
     }
 
-    /// Runs work that needs a file descriptor. If the system has none left, some unused files are closed and
-    /// the work runs once more.
+    /// Runs work that needs a file descriptor. If the system has none left, closes some unused files and
+    /// retries the work once.
     pub(crate) fn with_room<T>(&self, mut work: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
         match work() {
             Err(fault) if fault.is_out_of_descriptors() && self.close_some() => work(),
@@ -150,8 +150,8 @@ impl Files {
         closed > 0
     }
 
-    /// Registers a newly opened file. Beyond the limit, closes files that were not used lately (second-chance
-    /// algorithm).
+    /// Registers a newly opened file. Beyond the limit, closes files that were not used recently
+    /// (second-chance algorithm).
     fn remember(&self, handle: &Arc<Handle>) {
         let mut open = self.open.lock();
         open.push_back(Arc::downgrade(handle));
@@ -183,8 +183,8 @@ impl Files {
     }
 }
 
-/// Opens a file whose reads leave its access time alone. Otherwise a read of cached pages could wait for the
-/// file system's journal.
+/// Opens a file with `O_NOATIME`, because updating the access time could make a read of cached pages wait for
+/// the file system's journal.
 fn open(path: &Path, create: bool) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).write(true).create(create).truncate(false);

@@ -1,8 +1,8 @@
 //! Sparse index of a segment in memory: offsets, positions and timestamps of some batches.
 //!
-//! At first there is one entry per interval of log. When the list reaches [`MAX_ENTRIES`], every second entry
-//! is removed and the interval doubles. So an index has at most 96 KiB, however large the segment is. Batches
-//! between two entries are found by reading headers.
+//! At first there is one entry per `index.interval.bytes` of log. When the list reaches [`MAX_ENTRIES`],
+//! every second entry is removed and the interval doubles, so that an index takes at most 96 KiB however
+//! large the segment is. Batches between two entries are found by reading their headers.
 
 use std::ops::Range;
 
@@ -22,8 +22,7 @@ pub(crate) const CHUNK: usize = 128;
 /// Size of a stored entry in bytes.
 const WIDTH: usize = 20;
 
-/// Maximum distance between two entries in bytes, whatever `index.interval.bytes` is. Reads verify whole
-/// blocks.
+/// Upper limit for `index.interval.bytes`, because reads must verify the whole block between two entries.
 const MAX_INTERVAL: u32 = 1 << 20;
 
 /// Location of a batch.
@@ -141,7 +140,7 @@ impl Index {
         after.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// Forgets the batch of `entry`, and all later ones.
+    /// Removes the batch of `entry` and all later ones from the index.
     pub(crate) fn rewind(&mut self, entry: Entry) {
         self.entries.truncate(self.entries.partition_point(|kept| kept.position < entry.position));
         self.generation = self.generation.wrapping_add(1);
@@ -149,7 +148,7 @@ impl Index {
         self.end = End { relative, position: position.into(), digest, ..self.end };
     }
 
-    /// Returns the blocks with bytes in the range, in order. `base` is the segment's base offset.
+    /// Returns the blocks that overlap the byte range, in order. `base` is the segment's base offset.
     pub(crate) fn blocks(&self, base: Offset, bytes: Range<u64>) -> impl DoubleEndedIterator<Item = Block> {
         let begun = |at: u64| self.entries.partition_point(|entry| u64::from(entry.position) < at);
         let first = begun(bytes.start + 1).saturating_sub(1);

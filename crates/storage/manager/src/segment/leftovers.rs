@@ -21,14 +21,14 @@ pub(crate) struct Listing {
     pub(crate) segments: Vec<(Offset, u64)>,
     /// Base offset of the newest `.index` file. Only Kafka writes these files.
     pub(crate) newest_kafka_index: Option<Offset>,
-    /// True if there may be index files or producer snapshots of Kafka's.
+    /// True if there may be index files or producer snapshots in Kafka's format.
     pub(crate) has_kafka_files: bool,
     /// True if there is a `leader-epoch-checkpoint`.
     pub(crate) has_epochs: bool,
 }
 
-/// Lists `dir`. As in Kafka, removes incomplete segments of a compaction, and replaces old segments by
-/// complete ones.
+/// Lists `dir`. As in Kafka, this also finishes an interrupted compaction: incomplete new segments are
+/// removed, and complete ones replace the old segments.
 pub(crate) fn list(dir: &Path) -> Result<Listing, Fault> {
     let mut listing = Listing::default();
     let mut swaps = Vec::new();
@@ -119,7 +119,7 @@ pub(crate) fn remove_all(paths: Vec<PathBuf>) -> Result<(), Fault> {
     paths.into_iter().try_for_each(|path| fs::remove_file(&path).map_err(Fault::io("remove", &path)))
 }
 
-/// Returns the files of a directory that are named after an offset: the offset, the ending and the path.
+/// Returns the files of a directory that are named after an offset, each as its offset, suffix and path.
 fn numbered_files(dir: &Path) -> Result<Vec<(Offset, String, PathBuf)>, Fault> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).map_err(Fault::io("list", dir))? {
@@ -160,7 +160,7 @@ pub(crate) fn remove_kafka_indexes(dir: &Path, range: Range<Offset>) -> Result<(
     remove_all(files.into_iter().map(|(.., path)| path).collect())
 }
 
-/// True if a partition's directory holds a producer snapshot of Kafka's.
+/// True if a partition's directory holds a producer snapshot in Kafka's format.
 pub(crate) fn has_snapshot(dir: &Path) -> Result<bool, Fault> {
     Ok(numbered_files(dir)?.iter().any(|(_, kind, _)| kind == "snapshot"))
 }

@@ -1,4 +1,5 @@
-//! Remembers the bytes of a segment that reads need not verify, because they were written or verified lately.
+//! Tracks the byte ranges of a segment that were written or verified recently, so that reads need not verify
+//! them again.
 
 use std::{ops::Range, time::Duration};
 
@@ -12,13 +13,14 @@ const RANGES: usize = 32;
 pub(crate) struct Recent {
     since: Duration,
     ranges: SmallVec<[Range<u64>; 2]>,
-    /// Time and segment size with which the next period begins. Periods overlap by half, so that bytes from
-    /// the end of a period stay recent.
+    /// Time and segment size at which the next period begins. Periods overlap by half, so that bytes written
+    /// at the end of a period do not expire immediately.
     next: Option<(Duration, u64)>,
 }
 
 impl Recent {
-    /// Begins a period for a segment of `size` bytes. Later bytes are written within the period.
+    /// Begins a period for a segment of `size` bytes. All later bytes count as recent, because they will be
+    /// written during the period.
     pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
         Box::new(Self { since, ranges: smallvec![size..u64::MAX], next: None })
     }

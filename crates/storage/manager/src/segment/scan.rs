@@ -1,4 +1,4 @@
-//! Reads the batches of a segment file through a small window.
+//! Reads the batches of a segment file through a small buffer, and tells torn writes from bit rot.
 
 use std::{fs::File, io};
 
@@ -10,7 +10,7 @@ pub(crate) const HEADERS: usize = 8 << 10;
 /// Window for verifying checksums, in bytes.
 pub(crate) const WHOLE: usize = 256 << 10;
 
-/// Text of the error for a batch with a damaged length, see [`Scanner::is_followed`].
+/// Error text for a batch with a corrupt length; see [`Scanner::is_followed`].
 pub(crate) const NOT_FOLLOWED: &str = "no batch follows this one: check the disk for errors";
 
 /// Maximum size of a small batch, in bytes. After a larger batch, the scanner reads only the next header, not
@@ -22,7 +22,7 @@ const USUAL_MAX: usize = 1 << 20;
 
 /// Smallest unit that a disk writes, in bytes.
 const SECTOR: u64 = 512;
-/// The end of a sector that was not written, or only in part.
+/// Zeros at the end of a sector indicate that the sector was not written, or only partly.
 const ZEROS: [u8; 16] = [0; 16];
 
 /// Content of a segment at some position.
@@ -32,7 +32,7 @@ pub(crate) enum At {
     Batch(BatchHeader),
     /// The end of the file.
     End,
-    /// Bytes that are no whole batch, from a torn write or damage.
+    /// Bytes that do not form a complete batch, because of a torn write or corruption.
     Torn(&'static str),
     /// A message in a format older than 2.
     OldFormat,
@@ -107,7 +107,7 @@ impl<'a> Scanner<'a> {
     /// format 1 a timestamp, then key and value.
     ///
     /// Key and value must fill the size exactly. This distinguishes a message from a batch header that a
-    /// power cut has partly filled with zeros. Such a header has the right size, but format 0.
+    /// power failure has partly filled with zeros, which has the right size but appears to have format 0.
     ///
     /// The checksum is not verified. Otherwise a message with a wrong checksum would count as torn, and
     /// recovery would truncate the log there.
@@ -130,7 +130,7 @@ impl<'a> Scanner<'a> {
         Ok(value_at + 4 + value == size + 12)
     }
 
-    /// True if the checksum of the batch at `position` is right. Reads the batch in pieces.
+    /// True if the checksum of the batch at `position` is valid. Reads the batch in pieces.
     pub(crate) fn is_checksum_valid(&mut self, position: u64, header: &BatchHeader) -> io::Result<bool> {
         let mut at = position + BatchHeader::CRC_FROM as u64;
         let end = position + header.size_in_bytes() as u64;
@@ -150,35 +150,40 @@ impl<'a> Scanner<'a> {
         Ok(crc == header.crc)
     }
 
-    /// True if another batch or the end follows the batch at `position`. If not, its length is damaged.
+    /// True if the batch at `position` is followed by another batch or by the end of the file. If not, its
+    /// length is corrupt.
     pub(crate) fn is_followed(&mut self, position: u64, header: &BatchHeader) -> io::Result<bool> {
         let next = position + header.size_in_bytes() as u64;
         Ok(next <= self.end && matches!(self.at(next)?, At::Batch(_) | At::End))
     }
 
-    /// True if a sector ends within `len` bytes, and has only zeros from `position` on.
+    /// True if the next `len` bytes may be part of a torn write: a sector ends within them, and contains only
+    /// zeros from `position` on.
     pub(crate) fn may_be_unwritten(&mut self, position: u64, len: u64) -> io::Result<bool> {
         let rest = SECTOR - position % SECTOR;
         Ok(rest <= len && self.bytes(position, rest as usize)?.iter().all(|byte| *byte == 0))
     }
 
-    /// Returns the next batch's header if a batch with a wrong checksum was once written whole.
+    /// Tells bit rot from a torn write for a batch with an invalid checksum. Returns the next batch's header
+    /// if the batch was once written completely.
     ///
-    /// A power cut or a failed sync leaves zeros up to the end of a sector. Without such zeros, a sound batch
-    /// with the next offset shows that the bytes have changed later.
+    /// A power failure or a failed sync leaves zeros up to the end of a sector. If there are no such zeros,
+    /// and a valid batch with the next offset follows, the bytes must have changed after they were written.
     pub(crate) fn after_rotten(
         &mut self,
         position: u64,
         header: &BatchHeader,
     ) -> io::Result<Option<BatchHeader>> {
         let end = position + header.size_in_bytes() as u64;
-        // Flipped bits do not leave only zeros in the checksummed fields.
+        // If the checksummed header fields are all zeros, they were never written, because bit rot would not
+        // cause that.
         let fields =
             self.bytes(position + BatchHeader::CRC_FROM as u64, BatchHeader::LEN - BatchHeader::CRC_FROM)?;
         if fields.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
-        // The next batch may begin in a lost sector, because its first bytes are zeros.
+        // Look 8 bytes into the next batch, which can look valid even if it begins in an unwritten sector,
+        // because its first bytes are zeros anyway.
         for sector_end in
             ((position + ZEROS.len() as u64).next_multiple_of(SECTOR)..=end + 8).step_by(SECTOR as usize)
         {

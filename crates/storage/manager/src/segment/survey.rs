@@ -1,4 +1,5 @@
-//! Reads segment files without a lock and without a change. Another process may write them meanwhile.
+//! Read-only access to segment files without locking the log directory. Another process may be writing them
+//! at the same time.
 
 use std::{
     fs::{self, DirEntry, File},
@@ -31,7 +32,7 @@ pub struct SegmentFile {
     pub size: u64,
 }
 
-/// Returns the partitions that have a directory in the log dir `dir`, in order.
+/// Returns the partitions that have a directory in the log directory `dir`, in order.
 ///
 /// # Errors
 /// [`Fault::Io`] if the directory exists and cannot be listed.
@@ -76,7 +77,7 @@ impl SegmentFile {
     /// [`Fault::Io`] if the file exists and cannot be read.
     pub fn read(&self, visit: &mut dyn FnMut(Batch)) -> Result<bool, Fault> {
         let end = self.walk(scan::WHOLE, &mut |scanner, position, header| {
-            // The checksum comes first, because a damaged length could fill the memory.
+            // Verify the checksum before loading the batch, because a corrupt length could exhaust memory.
             if !scanner.is_checksum_valid(position, header)? {
                 return Ok(false);
             }

@@ -1,7 +1,8 @@
-//! Starts to write appended bytes to the disk soon, in the background. The pages stay cached (docs/adr/0050).
+//! Starts the write-back of appended bytes early, in the background. The pages stay cached (docs/adr/0050).
 //!
-//! The kernel waits up to 30 seconds, and then keeps a slow disk busy for long. In a cgroup of version 1,
-//! unwritten pages also fill the whole limit, and each allocation of the process then waits for the disk.
+//! Left alone, the kernel waits up to 30 seconds and then keeps a slow disk busy for a long time. Under
+//! cgroup v1, dirty pages also fill the whole memory limit, after which every allocation in the process waits
+//! for the disk.
 
 use std::{
     collections::VecDeque,
@@ -19,10 +20,11 @@ use parking_lot::Mutex;
 
 use crate::segment::file_cache::Handle;
 
-/// Unwritten bytes of one segment from which its write-back starts. Larger bursts would delay syncs.
+/// Number of unwritten bytes at which the write-back of a segment starts. Larger bursts would delay syncs.
 const FULL: i64 = 2 << 20;
 
-/// The segments of a log dir whose write-back has not started yet. Bytes count here even after a sync.
+/// The segments of a log directory whose write-back has not started yet. A sync does not reset their byte
+/// counts.
 #[derive(Default)]
 pub struct WriteBehind {
     writer: OnceLock<Writer>,
@@ -34,7 +36,7 @@ pub struct WriteBehind {
 /// The thread that starts write-backs.
 struct Writer {
     alarm: Arc<Alarm>,
-    /// Unwritten bytes of all segments from which the oldest are written.
+    /// Total number of unwritten bytes at which the write-back of the oldest segments starts.
     limit: i64,
 }
 
@@ -57,8 +59,9 @@ impl Queue {
 }
 
 impl WriteBehind {
-    /// Lets appends ring `alarm` when [`start_due`](Self::start_due) has work. `limit` is the number of bytes
-    /// that may stay unwritten. Call [`start_all`](Self::start_all) at intervals, which empties the queue.
+    /// Enables tracking, so that appends ring `alarm` when [`start_due`](Self::start_due) has work. `limit`
+    /// is the number of bytes that may stay unwritten. The caller must also call
+    /// [`start_all`](Self::start_all) periodically, which empties the queue.
     pub fn enable(&self, alarm: Arc<Alarm>, limit: usize) {
         self.writer.get_or_init(|| Writer { alarm, limit: i64::try_from(limit).unwrap_or(i64::MAX) });
     }
@@ -83,11 +86,11 @@ impl WriteBehind {
     /// Starts the write-back of full segments, and of the oldest ones while the limit is near. Waits while
     /// the disk's queue is full. Ends early if the alarm is stopped.
     pub fn start_due(&self) {
-        // The gap lets the thread sleep between small segments.
+        // Go somewhat below the limit, so that the thread does not have to wake up for every small segment.
         self.start(self.writer.get().map_or(0, |writer| writer.limit - writer.limit / 16));
     }
 
-    /// Starts the write-back of all segments that wait now.
+    /// Starts the write-back of all segments that are currently queued.
     pub fn start_all(&self) {
         self.start(i64::MIN);
     }
@@ -129,7 +132,8 @@ impl std::fmt::Debug for WriteBehind {
     }
 }
 
-/// Starts to write the dirty pages of a file. Unlike a sync, this commits no journal and takes no error.
+/// Starts to write the dirty pages of a file. Unlike a sync, this does not commit the file system's journal,
+/// and does not consume a write error that the next sync must report.
 #[expect(unsafe_code, reason = "no library has a safe call for this; see SAFETY")]
 fn start_write_back(file: &File) -> io::Result<()> {
     // SAFETY: the call takes no pointer, and `file` is open.

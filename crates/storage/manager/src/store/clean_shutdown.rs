@@ -1,4 +1,9 @@
 //! Detects how the last run ended, and marks the beginning and the end of this one.
+//!
+//! The checkpoints in the store are invalid if a Kafka broker has used the log directory since they were
+//! written. Kafka and Ottla write the same `.kafka_cleanshutdown` marker, so Ottla records the inode and
+//! modification time of its own marker in the store. A marker that does not match that record is treated as
+//! Kafka's.
 
 use std::{
     fs::{self, File},
@@ -41,7 +46,7 @@ impl Start {
     }
 }
 
-/// The record about the log dir in the store.
+/// The store entry that records whether the broker is running or has shut down cleanly.
 #[derive(Debug, PartialEq, Eq)]
 struct Run {
     /// Inode and modification time of the clean-shutdown marker; `None` while the broker runs.
@@ -110,19 +115,21 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
     let mut changes = store.changes();
     changes.put(Family::Index, names::DIR_KEY, &Run { marker: None }.to_bytes());
     if !start.ours() {
-        // Kafka has changed the files since. Delete the checkpoints, or a start after a kill would use them.
+        // Kafka has changed the files since. Delete the checkpoints, because recovery after a crash would
+        // otherwise use them.
         changes.delete_range(Family::Index, names::CHECKPOINTS.start, names::CHECKPOINTS.end);
         changes.delete_range(Family::Index, names::LOSSES.start, names::LOSSES.end);
     }
     if marker.is_some() {
-        // Synced, because a power cut could otherwise restore the record of the clean shutdown.
+        // Synced, because a power failure could otherwise bring back the record of the clean shutdown.
         changes.commit_synced()?;
         fs::remove_file(&path).map_err(Fault::io("remove", &path))?;
         text::sync_path(dir)?;
     } else {
         changes.commit()?;
     }
-    // Each clean shutdown writes the recovery points. Without them, nothing shows whether logs are missing.
+    // Every clean shutdown writes the recovery points. Without that file, missing logs cannot be detected, so
+    // the shutdown must not be reported as clean through its broker epoch.
     let is_proven = start == Start::Clean || dir.join(names::RECOVERY_POINTS).exists();
     Ok(Beginning { start, broker_epoch: if is_proven { broker_epoch } else { None } })
 }

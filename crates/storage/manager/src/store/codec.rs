@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a count of items that have at least `width` bytes each. Returns `None` if too few bytes are left
-    /// for these items, so that a damaged count reserves no memory.
+    /// for these items, so that a corrupt count cannot cause a large allocation.
     pub(crate) fn count(&mut self, width: usize) -> Option<usize> {
         let count = usize::try_from(self.u32()?).ok()?;
         (count.checked_mul(width)? <= self.0.len()).then_some(count)

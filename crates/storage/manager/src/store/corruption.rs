@@ -1,9 +1,9 @@
 //! Replaces a store that cannot be opened.
 //!
-//! The damaged store is renamed, and a new one is created. The broker keeps running, because the store can be
-//! rebuilt. Indexes, producers and recovery points come from the segments, as for a directory that Kafka
-//! wrote. Log start offsets come from Kafka's `log-start-offset-checkpoint`. Raft's log is lost with the
-//! store; a voter gets it back from its metadata log or from the other voters (ADR 0009 and 0025).
+//! The corrupt store is renamed and a new one is created. The broker keeps running, because the store can be
+//! rebuilt: indexes, producer state and recovery points come from the segments, as for a directory that Kafka
+//! wrote, and log start offsets come from Kafka's `log-start-offset-checkpoint`. The Raft log is lost with
+//! the store, but a voter gets it back from its metadata log or from the other voters (ADR 0009 and 0025).
 
 use std::{
     fs, io,
@@ -16,8 +16,8 @@ use crate::{
     store::{MARK, Store, failure::StoreFailure},
 };
 
-/// Opens the store of the log dir `dir`, and replaces it if it is damaged. `wall` makes the old store's new
-/// name unique.
+/// Opens the store of the log directory `dir`, and replaces it if it is corrupt. The timestamp `wall` makes
+/// the old store's new name unique.
 pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
     let path = dir.join(names::STORE);
     let why = match find_damage(&path)? {
@@ -28,15 +28,14 @@ pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
             }
             Err(fault) => return Err(fault),
             Ok(Ok(store)) => return Ok(store),
-            Ok(Err(table)) => format!("{} is missing or cut", table.display()),
+            Ok(Err(table)) => format!("{} is missing or truncated", table.display()),
         },
     };
     let to = dir.join(names::damaged_store(wall));
     fs::rename(&path, &to).map_err(Fault::io("rename", &path))?;
     tracing::warn!(
-        "The index store {} is damaged ({why}). It was renamed to {} and may be deleted. A new store is built from \
-         the segments, which makes this start slow. Log start offsets come from the last \
-         {}",
+        "The index store {} is corrupt ({why}). It was renamed to {} and may be deleted. A new store is \
+         built from the segments, which makes this startup slow. Log start offsets come from the last {}",
         path.display(),
         to.display(),
         names::LOG_STARTS
@@ -44,7 +43,8 @@ pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
     Store::open(&path)
 }
 
-/// Opens a store and checks its tables, which RocksDB does not do. Returns a table that is missing or cut.
+/// Opens a store and checks its tables, which RocksDB does not do. The inner error is the path of a table
+/// that is missing or truncated.
 fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
     let store = Store::open(path)?;
     match store.lost_table()? {
@@ -53,8 +53,8 @@ fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
     }
 }
 
-/// Returns damage that RocksDB does not report. Without the file `CURRENT`, RocksDB would create a new store
-/// and delete the old files.
+/// Describes corruption that RocksDB would not report. For example, if the file `CURRENT` is missing, RocksDB
+/// would create a new store and delete the old files.
 fn find_damage(store: &Path) -> Result<Option<String>, Fault> {
     if is_file(&store.join(MARK)) {
         return Ok(Some("an earlier run could not read it".into()));
@@ -69,7 +69,8 @@ fn find_damage(store: &Path) -> Result<Option<String>, Fault> {
     };
     for entry in entries {
         let name = entry.map_err(Fault::io("list", store))?.file_name();
-        // A new store gets `CURRENT` before its first table. So a table without `CURRENT` means damage.
+        // A new store gets `CURRENT` before its first table, so a table without `CURRENT` indicates
+        // corruption.
         if Path::new(&name).extension().is_some_and(|kind| kind == "sst" || kind == "log") {
             return Ok(Some("its file CURRENT is missing".into()));
         }

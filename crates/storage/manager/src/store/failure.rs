@@ -9,7 +9,7 @@ pub(crate) enum StoreFailure {
     DiskFull,
     /// Files of the store are corrupt or missing.
     Corrupt,
-    /// An error of the system, such as missing memory or permissions, which says nothing about the files.
+    /// A system error, such as a lack of memory or permissions, which says nothing about the files.
     Temporary,
 }
 
@@ -26,8 +26,9 @@ fn classify(kind: &ErrorKind, message: &str) -> StoreFailure {
         return StoreFailure::DiskFull;
     }
     match kind {
-        // RocksDB says "Invalid argument" if the column families or the comparator differ from ours. The
-        // manifest is then damaged: a store with further families was refused before.
+        // RocksDB says "Invalid argument" if the column families or the comparator differ from ours. This
+        // means that the manifest is corrupt, because a store with additional families has already been
+        // refused.
         ErrorKind::Corruption | ErrorKind::InvalidArgument | ErrorKind::NotFound => StoreFailure::Corrupt,
         ErrorKind::IOError if message.contains("No such file or directory") => StoreFailure::Corrupt,
         _ => StoreFailure::Temporary,

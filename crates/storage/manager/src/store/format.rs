@@ -1,21 +1,23 @@
-//! The format number of a log dir's store (ADR 0073).
+//! The format version of a log directory's store (ADR 0073).
 //!
-//! The number has a file of its own, because RocksDB changes a store when it opens one. RocksDB and
-//! Kafka ignore the file. A checksum keeps damage from looking like another number.
+//! The version must be checked before RocksDB opens the store, because opening modifies it, so it is kept in
+//! a separate file that RocksDB and Kafka ignore. A checksum keeps a corrupt file from looking like another
+//! version.
 
 use std::{fs, io::Read as _, path::Path};
 
 use crate::{error::Fault, names, store};
 
-/// The only format that this version reads and writes. A store whose number is lost is taken to have it.
+/// The only format that this version reads and writes. A store whose format file is lost is assumed to have
+/// it.
 const FORMAT: u32 = 1;
 /// Name of the file in the store's directory.
 const FILE: &str = "FORMAT";
-/// Maximum length of the file's first line in bytes. A longer line counts as damaged.
+/// Maximum length of the file's first line in bytes. A longer line counts as corrupt.
 const MAX_LINE_BYTES: u64 = 64;
 
-/// Refuses the log dir `dir` if its store has another format. Only reads, and needs no lock. A store
-/// that is missing or damaged passes.
+/// Refuses the log directory `dir` if its store has another format. The check only reads, so it needs no
+/// lock. A store that is missing or corrupt passes.
 ///
 /// # Errors
 /// [`Fault::OtherFormat`] or [`Fault::UnknownFamily`].
@@ -29,16 +31,16 @@ pub fn check_format(dir: &Path) -> Result<(), Fault> {
     }
 }
 
-/// Writes the number if it is missing or damaged. The store must have passed [`check_format`].
+/// Writes the format file if it is missing or corrupt. The store must have passed [`check_format`].
 pub(crate) fn record(dir: &Path) {
     if read(dir) != Some(FORMAT) {
-        // A store without a number is opened, too. So this write needs no sync, and may fail on a full disk.
-        // A later format must be synced before the first write that needs it.
+        // A store without this file can still be opened, so the write needs no sync and may fail on a full
+        // disk. A future format version, however, must be synced before the first write that depends on it.
         let _ = fs::write(dir.join(names::STORE).join(FILE), line(FORMAT));
     }
 }
 
-/// Returns the stored number. `None` if it is missing, unreadable or damaged.
+/// Returns the stored format version. `None` if the file is missing, unreadable or corrupt.
 fn read(dir: &Path) -> Option<u32> {
     let file = fs::File::open(dir.join(names::STORE).join(FILE)).ok()?;
     let mut bytes = Vec::new();
@@ -73,7 +75,7 @@ mod tests {
         LogDir::open(dir.path(), DirOptions::default(), Arc::new(SystemClock::new()))
     }
 
-    /// Returns a closed log dir whose store has a vote, and the path of that store.
+    /// Returns a closed log directory whose store has a vote, and the path of that store.
     fn used() -> (TempDir, PathBuf) {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let meta = MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: None };
@@ -123,7 +125,7 @@ mod tests {
         for other in [FORMAT - 1, FORMAT + 1] {
             let (dir, store) = used();
             fs::write(store.join(FILE), line(other)).expect("writes");
-            // Only the other version can tell whether its store is damaged.
+            // Only the other version can tell whether its store is corrupt.
             fs::write(store.join(store::MARK), b"").expect("writes");
             let before = contents(dir.path());
             let fault = open(&dir).expect_err("is refused");

@@ -1,4 +1,4 @@
-//! A backlog yields to producers only if it uses the disk.
+//! Backlog reads are throttled in favor of producers only if they use the disk.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ fn reads_cached_backlog_in_full_when_syncs_are_slow() {
     log.append(&[0, 1, 2, 3].map(|offset| simple(offset, 600_000))).expect("appends");
     let reader = log.reader();
     let read = || reader.read(0, 8 << 20, 4, true).expect("reads");
-    // The first read may load pages of this program.
+    // Read once in advance, because loading this program's own pages would count as disk use.
     read();
     files.clock.0.fetch_add(2_000, std::sync::atomic::Ordering::Relaxed);
     let _transfer = reader.background().begin();

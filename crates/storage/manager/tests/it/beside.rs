@@ -1,4 +1,4 @@
-//! Readers run beside a writer that appends, rolls and truncates.
+//! Readers run concurrently with a writer that appends, rolls and truncates.
 
 use std::sync::{
     Arc,
@@ -66,7 +66,7 @@ fn reads_whole_batches_while_writer_rolls_and_truncates() {
             if round % 7 == 0 {
                 dir.checkpoint().expect("checkpoints");
             }
-            // Batches that are more than one round old stay.
+            // Batches that are more than one round old are never truncated.
             safe.store(from, Ordering::Release);
         }
         done.store(true, Ordering::Relaxed);

@@ -12,8 +12,8 @@ fn of_epoch(epoch: i32, base: Offset) -> Stamped {
     batch(base, epoch, &[0], b"value", Producer::NONE, Codec::None).stamped()
 }
 
-/// A new append would overwrite only the first of the batches that the truncation should have removed. The
-/// next start would take the others for newer ones.
+/// A new append would overwrite only the first of the batches that the truncation should have removed, and
+/// recovery would mistake the others for newer batches.
 #[test]
 fn refuses_writes_after_a_failed_truncation() {
     for to in [3, 0, 50] {

@@ -1,4 +1,4 @@
-//! Damaged segments: reads refuse them, the scrub finds them, and copies repair them.
+//! Corrupt segments: reads refuse them, the scrub finds them, and copies from other replicas repair them.
 
 use std::{fs, sync::Arc};
 
@@ -34,7 +34,7 @@ fn flip(reader: &LogReader, healthy: &[u8], bits: &[usize]) {
     fs::write(reader.segment_path(0), bytes).expect("writes");
 }
 
-/// Repairs all known damage from a copy of a log without gaps. The copy lacks the batch `missing`.
+/// Repairs all known corruption from a copy of a log without gaps. The copy lacks the batch `missing`.
 fn repair(reader: &LogReader, healthy: &[u8], missing: Offset) -> Option<Copied> {
     let size = healthy.len() / BATCHES as usize;
     let mut source = |offset: Offset, _| {

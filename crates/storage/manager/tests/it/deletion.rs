@@ -1,4 +1,4 @@
-//! Deletion of old segments, also beside reads and with a crash at any step.
+//! Deletion of old segments, including during reads and with a crash at any step.
 
 use std::{fs, sync::Arc};
 
@@ -170,8 +170,8 @@ fn deletes_the_active_segment_after_a_roll() {
     assert_eq!(read_all(&log.reader(), 5, 1 << 20).len(), simple(5, 10).size_in_bytes());
 }
 
-/// A kill or a power cut can leave any mixture: an old or a new checkpoint, some files renamed, some removed,
-/// and the new segment with or without its file.
+/// A crash or a power failure can leave any combination of an old or a new checkpoint, some files renamed,
+/// some removed, and the new segment with or without its file.
 #[test]
 fn deletes_all_segments_despite_a_crash_at_any_step() {
     let steps = [(0, 0), (0, 2), (0, 5), (3, 5), (5, 5)];
@@ -235,7 +235,8 @@ fn reads_no_records_of_new_log_with_the_same_name() {
     assert!(reader.read(4, 1000, 5, true).is_err());
 }
 
-/// The log has unsynced records and names. A failed sync would take the whole log dir offline.
+/// The log has unsynced records and directory entries. A failed sync would take the whole log directory
+/// offline.
 #[test]
 fn accepts_syncs_after_a_log_was_put_aside() {
     let files = TestDir::new();

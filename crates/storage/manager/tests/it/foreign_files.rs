@@ -1,4 +1,4 @@
-//! Files and directories in a log dir that do not belong to the broker.
+//! Files and directories in a log directory that do not belong to the broker.
 
 use std::{fs, os::unix::fs::symlink, sync::Arc};
 
@@ -16,7 +16,7 @@ fn starts_beside_files_and_directories_of_others() {
     log.append(&[simple(0, 10)]).expect("appends");
     drop((log, dir));
 
-    // The log is on another disk, and a link leads there.
+    // The log is on another disk, behind a symbolic link.
     let elsewhere = tempfile::tempdir().expect("a temporary directory");
     let moved = elsewhere.path().join("log");
     fs::rename(files.path().join("topic-0"), &moved).expect("renames");

@@ -1,5 +1,5 @@
-//! Offset gaps that are larger than a segment's range. Followers of logs that were compacted for years meet
-//! them.
+//! Offset gaps that are larger than a segment's offset range. Followers encounter them in logs that have been
+//! compacted for years.
 
 use std::{fs, sync::Arc};
 
@@ -82,7 +82,7 @@ fn begins_new_segment_after_a_large_gap() {
     }
 }
 
-/// The segment after the gap is removed as a whole, because its base offset is behind the new log end.
+/// The segment after the gap is removed as a whole, because its base offset is beyond the new log end.
 #[test]
 fn truncates_within_a_gap() {
     for to in [3, 100, FAR, FAR + 1, 2 * FAR, 3 * FAR] {

@@ -1,4 +1,4 @@
-//! Segments with a missing page in the middle, as a power cut can leave them.
+//! Segments with a zeroed page in the middle, as a power failure can leave them.
 
 use std::{fs, os::unix::fs::FileExt, sync::Arc};
 
@@ -14,8 +14,8 @@ fn options() -> DirOptions {
     DirOptions { recovery_threads: 1, ..DirOptions::default() }
 }
 
-/// The hole leaves the batch's size, but its format reads as 0. Such a batch must not count as a message of
-/// an old Kafka, which would keep the partition offline.
+/// The zeroed page leaves the batch's size intact, but its magic byte reads as 0. Such a batch must not be
+/// mistaken for a message in an old format, which would keep the partition offline.
 #[test]
 fn truncates_at_a_hole_within_a_header() {
     let overhead = simple(0, 1000).size_in_bytes() - 1000;

@@ -1,4 +1,4 @@
-//! Logs that lack records which a crash cannot have taken.
+//! Logs that are missing synced records, which a crash cannot explain.
 
 use std::{fs, path::PathBuf, sync::Arc};
 
@@ -36,7 +36,7 @@ fn closed() -> TestDir {
     let (dir, log) = create(&files);
     log.close().expect("closes");
     dir.close(7).expect("closes");
-    // A clean stop leaves this file in a log with idempotent producers.
+    // A clean shutdown leaves this file in a log with idempotent producers.
     fs::write(segment(&files, 0).with_extension("snapshot"), b"").expect("writes");
     files
 }
@@ -76,7 +76,7 @@ fn check_whole(log: &Log) {
     assert!(read_all(&log.reader(), 0, 1 << 20) == written(0..10));
 }
 
-/// Checks that the log stays closed and unchanged through kills, checkpoints and a clean stop.
+/// Checks that the log stays closed and unchanged through crashes, checkpoints and a clean shutdown.
 fn check_closed(files: &TestDir, loss: Loss) {
     let before = files.log_files();
     for start in 0..4 {
@@ -184,7 +184,7 @@ fn changes_nothing_when_a_salvage_is_declined() {
         false
     });
     assert!(!salvaged.expect("asks"));
-    assert_eq!(shown, "gives up the offsets 4 to 5");
+    assert_eq!(shown, "discards the offsets 4 to 5");
     assert!(log.is_closed() && collect.into_logs().is_empty());
     stop((dir, log));
     assert!(files.log_files() == before);
@@ -275,7 +275,7 @@ fn begins_an_epoch_at_the_offset_of_a_restamp() {
     }
 }
 
-/// The checkpoint still has the later log start, from which the refill must not begin.
+/// The checkpoint still has the later log start, from which the resync must not begin.
 #[test]
 fn repeats_a_refill_when_a_kill_interrupts_its_beginning() {
     let files = closed();
@@ -336,7 +336,7 @@ fn serves_the_oldest_files_when_they_are_put_back() {
     assert_eq!((log.epochs(), files.strays()), (vec![(0, 0)], vec![]));
 }
 
-/// Puts a file back into a log that starts at offset 6. It must move to a `-stray` directory, and stay there.
+/// Restores a file into a log that starts at offset 6. It must move to a `-stray` directory, and stay there.
 fn check_stray(files: &TestDir, base: Offset) {
     put_back(files, base);
     for _ in 0..2 {
@@ -393,7 +393,8 @@ fn ends_at_a_gap_when_it_is_behind_the_recovery_point() {
     }
 }
 
-/// The first sync of a log also syncs its topic id, so a power cut before it can take both.
+/// The first sync of a log also syncs its topic id, so a power failure before it can lose both the records
+/// and the id.
 #[test]
 fn ends_at_a_gap_when_a_power_cut_took_the_topic_id() {
     let files = TestDir::new();

@@ -1,4 +1,4 @@
-//! Transactions keep their outcomes if lost files return, and after a salvage (docs/adr/0081).
+//! Transactions keep their outcomes when lost files are restored, and after a salvage (docs/adr/0081).
 
 use std::{collections::BTreeMap, fs, path::PathBuf, sync::Arc};
 
@@ -11,8 +11,9 @@ use ottla_types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::support::{self, STORE, TestDir, partition, simple, topic_id};
 
-/// Builds the batch of a step. A letter is a producer, which writes a sequence, commits (+) or aborts (-).
-/// The steps `_` and `~` have no producer, and compaction removes `~`.
+/// Builds the batch for one step. A step is a letter for the producer, followed by a digit (a record with
+/// that sequence number), `+` (commit) or `-` (abort). The steps `_` and `~` have no producer, and compaction
+/// removes `~`.
 fn build(step: &str, offset: Offset) -> Stamped {
     let &[name, action] = step.as_bytes() else { return simple(offset, 100) };
     let is_marker = !action.is_ascii_digit();
@@ -60,7 +61,7 @@ fn compact(log: &Log, removed: &[Offset]) {
     }
 }
 
-/// Stops cleanly, with a snapshot of the producers.
+/// Shuts down cleanly, with a producer snapshot.
 fn stop(dir: LogDir, mut log: Log) {
     let mut producers = ProducerTable::default();
     for batch in batches(&log) {
@@ -104,7 +105,7 @@ struct Case {
 }
 
 impl Case {
-    /// Writes one segment for each text of steps.
+    /// Writes one segment for each string of steps.
     fn new(segments: &[&str]) -> Self {
         let files = TestDir::new();
         let dir = files.open(DirOptions::default());
@@ -169,13 +170,14 @@ impl Case {
     }
 }
 
-/// The segments, the lost ones, and the committed steps after a salvage and in the whole log.
+/// Each case has the segments, the indexes of the lost ones, the committed steps after a salvage, and the
+/// committed steps in the complete log.
 const LOSSES: [(&[&str], &[usize], &str, &str); 10] = [
-    // `b` outlasts the lost segment. `c` begins in it, and has its marker after it.
+    // `b` stays open across the lost segment. `c` begins in it, and has its marker after it.
     (&["a0 b0 ~ ~", "_ a+ c0 d0 _ _", "b+ c+ d-"], &[1], "a0 b0", "a0 b0 c0"),
     (&["a0 b0 ~ ~", "_ a+ c0 d0 ~ ~", "b+ c+ d-"], &[1], "a0 b0", "a0 b0 c0"),
     (&["a0", "_ a+ a1 ~ ~", "a-"], &[1], "a0", "a0"),
-    // `a` commits in the second lost segment, `b` aborts in the first one, and `c` outlasts both.
+    // `a` commits in the second lost segment, `b` aborts in the first one, and `c` stays open across both.
     (&["a0 b0 c0", "_ a1 c1 b-", "_ a+ b1 b+", "a2 a- c+"], &[1, 2], "a0 c0", "a0 c0 a1 c1 b1"),
     (&["a0 b0 c0 ~", "_ a1 c1 b-", "_ a+ b1 b+", "a2 a- c+"], &[2, 1], "a0 c0", "a0 c0 a1 c1 b1"),
     (&["a0 ~", "_ a1", "_ a-", "a2 a+"], &[1, 2], "a2", "a2"),
@@ -207,7 +209,7 @@ fn keeps_outcomes_when_files_return_one_by_one() {
     }
 }
 
-/// `a` outlasts the gap. The marker of `b` is lost.
+/// `a` stays open across the gap. The marker of `b` is lost.
 #[test]
 fn keeps_outcomes_when_a_short_file_is_salvaged() {
     for count in [1, 2] {
@@ -251,12 +253,12 @@ fn refuses_a_salvage_when_a_gap_has_no_room_for_markers() {
     assert_eq!(case.run(), "b0 a1");
 }
 
-/// The next markers of both producers have the other outcome.
+/// For both producers, the marker after the gap has the opposite outcome of the lost one.
 const CONTRADICTED: [&str; 4] = ["a0 b0", "_ a- b+", "_ _ _", "a1 a+ b1 b-"];
 /// Positions in a marker, in bytes: offset, control flag, producer id, and outcome.
 const FIELDS: [usize; 4] = [7, 22, 50, 69];
 
-/// Flips a bit in the first or the second of two substitutes. They follow an empty batch.
+/// Flips a bit in the first or the second of two synthetic markers, which follow an empty batch.
 fn flip(case: &Case, marker: usize, field: usize) {
     let path = &case.backup[1].0;
     let mut bytes = fs::read(path).expect("reads");
@@ -298,7 +300,7 @@ fn keeps_outcomes_when_a_substitute_is_damaged() {
     }
 }
 
-/// Leaves a refused log closed and goes on, as a broker does. The error must name these files.
+/// Leaves a refused log unopened and continues loading, as a broker does. The error must name these files.
 struct GoesOn(Vec<PathBuf>);
 
 impl Loader for GoesOn {
@@ -314,7 +316,7 @@ impl Loader for GoesOn {
     }
 }
 
-/// Checks that two starts refuse the log with an error that names `files`.
+/// Checks that two consecutive startups refuse the log with an error that names `files`.
 fn check_refusal(case: &Case, files: Vec<PathBuf>) {
     let loader = GoesOn(files);
     for _ in 0..2 {
@@ -349,7 +351,7 @@ fn keeps_all_files_when_a_restored_one_overlaps() {
     }
 }
 
-/// The file begins after the last synced record, where a crash leaves a torn end (OT-17).
+/// The file begins after the last synced record, where it could be mistaken for a torn write (OT-17).
 #[test]
 fn keeps_all_files_when_an_overlap_is_behind_the_sync() {
     let files = TestDir::new();
@@ -369,7 +371,7 @@ fn keeps_all_files_when_an_overlap_is_behind_the_sync() {
     assert_eq!(batches(&case.start().1).len(), 6);
 }
 
-/// A power cut can bring back a file that a truncation has removed.
+/// A power failure can bring back a file that a truncation has removed.
 #[test]
 fn cuts_metadata_log_when_a_file_overlaps_without_store() {
     let case = Case::new(&["_ _", "_ _"]);

@@ -27,7 +27,8 @@ enum Step {
     FindTime(i64),
     Checkpoint,
     Flush,
-    /// Saves the store as it is on the device, for a power cut that comes before the store's next sync.
+    /// Saves a copy of the RocksDB store as it is on disk. A simulated power failure restores that copy,
+    /// unless the store has been synced again in the meantime.
     StoreReachesDevice,
     Reopen(End),
     LoseFiles(lost_files::Plan),
@@ -47,7 +48,7 @@ enum End {
     Clean,
     Kill,
     PowerCut,
-    /// A power cut that loses unsynced batches, from one of them on.
+    /// A power failure that loses the unsynced batches, starting at the one that `from` selects.
     Lost {
         from: prop::sample::Index,
         how: Loss,
@@ -56,16 +57,16 @@ enum End {
     LostMarker,
 }
 
-/// Content of the file in place of the lost batches.
+/// What the segment file contains in place of the lost batches.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     Nothing,
-    /// Only the first file loses batches, and later files are complete. The log notices it only if the
-    /// checkpoint knew a longer file.
+    /// Only the first affected segment loses batches, and later segments are complete. Recovery notices this
+    /// only if the checkpoint recorded a longer file.
     File,
     Half,
     Zeros,
-    /// Only one batch is lost. The later ones are there and must be removed.
+    /// Only one batch is lost. The later ones are intact, but recovery must remove them.
     Hole,
 }
 
@@ -113,7 +114,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Model {
     batches: Vec<Stamped>,
     times: Vec<Vec<i64>>,
-    /// Number of batches on the device.
+    /// Number of batches that are synced to disk.
     synced: usize,
     /// Minimum number of batches in the last checkpoint.
     known: usize,
@@ -343,14 +344,16 @@ impl Run {
         self.open = Some((dir, log));
     }
 
-    /// Removes unsynced batches from the device, from one of them on. The first batch stays.
+    /// Removes the unsynced batches from the files, starting at the one that `from` selects. The first batch
+    /// of the log always stays.
     fn lose(&mut self, from: prop::sample::Index, how: Loss) {
         if let Some(old) = self.old_store.take() {
             let store = self.files.path().join(support::STORE);
             std::fs::remove_dir_all(&store).expect("removes");
             support::copy(old.path(), &store);
             self.model.known = 0;
-            // If the store is lost next, nothing could contradict this file about the lost batches.
+            // The epoch file may mention lost batches. Reset it, because if the store is lost next, recovery
+            // would have nothing to check it against.
             let epochs = self.files.path().join("topic-0/leader-epoch-checkpoint");
             if epochs.exists() {
                 std::fs::write(epochs, "0\n0\n").expect("writes");
@@ -380,7 +383,7 @@ impl Run {
         }
         std::fs::write(&files[at].1, bytes).expect("writes");
         let noticed = matches!(how, Loss::Hole) || matches!(how, Loss::File) && first < self.model.known;
-        // Damage in a file before the log start does not end the log.
+        // Recovery does not truncate the log for corruption in a segment before the log start.
         if !noticed || files.get(at + 1).is_some_and(|(base, _)| *base <= self.model.log_start) {
             files.drain(at + 1..).for_each(|(_, path)| std::fs::remove_file(path).expect("removes"));
         }

@@ -1,8 +1,9 @@
 //! Opens stores that other versions of RocksDB wrote.
 //!
-//! Raft's log is in the store. If a store cannot be opened, it is replaced, and the node loses its vote. Each
-//! directory in `tests/stores` has the name of the RocksDB version that wrote it. `UPDATE_STORES=1 cargo test
-//! -p ottla-storage --test it other_rocksdb` adds one for the version of this build.
+//! The Raft log is in the store, and a store that cannot be opened is replaced, so an incompatibility would
+//! make the node lose its vote. Each directory in `tests/stores` is named after the RocksDB version that
+//! wrote it. `UPDATE_STORES=1 cargo test -p ottla-storage --test it other_rocksdb` adds one for the version
+//! of this build.
 
 use std::{
     fs,
@@ -23,7 +24,7 @@ fn opens_stores_of_other_rocksdb_versions() {
         let recorded = entry.expect("reads the directory").path();
         let dir = tempfile::tempdir().expect("a temporary directory");
         copy(&recorded, dir.path());
-        // Twice: the second time this build reads its own table and log beside the old ones.
+        // In the second round, this build reads its own table and write-ahead log together with the old ones.
         for round in 0..2_u8 {
             let store = Store::open(dir.path()).unwrap_or_else(|e| panic!("{}: {e}", recorded.display()));
             assert_eq!(keys(&store, Family::Index), [b"logs".to_vec()], "{}", recorded.display());
@@ -72,7 +73,8 @@ fn record(stores: &Path) {
         changes.put(Family::Index, b"logs", &value(round));
         changes.commit().expect("writes");
     };
-    // One key fills a memtable and leaves a small table. RocksDB begins a new log when the memtable is full.
+    // Overwriting a single key fills a memtable but produces only a small table. RocksDB begins a new
+    // write-ahead log when the memtable is full.
     let mut rounds = 1..10_000;
     while !has("log", 2) && !has("sst", 1) {
         write(rounds.next().expect("a full memtable begins a new log"));
@@ -80,7 +82,7 @@ fn record(stores: &Path) {
     while !has("sst", 1) {
         std::thread::yield_now();
     }
-    // This value is in the log alone.
+    // This value exists only in the write-ahead log.
     write(0);
     let mut changes = store.changes();
     for entry in 1..=3 {
@@ -129,7 +131,7 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("creates the directory");
     for file in files(from) {
         let name = file.file_name().expect("is a file").to_string_lossy().into_owned();
-        // The store opens without the others.
+        // The store does not need the other files to open.
         if ["CURRENT", "MANIFEST"].iter().any(|kind| name.starts_with(kind)) || name.contains('.') {
             fs::copy(&file, to.join(name)).expect("copies a file");
         }

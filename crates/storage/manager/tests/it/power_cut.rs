@@ -1,5 +1,5 @@
-//! Power cuts and the starts after them. Acknowledged batches must stay, however and whenever the next run
-//! ends.
+//! Recovery after power failures. Acknowledged batches must survive, no matter how and when the process that
+//! follows the failure ends.
 
 use std::{fs, path::PathBuf, sync::Arc};
 
@@ -38,14 +38,15 @@ fn bytes_of(batches: &[Stamped]) -> Vec<u8> {
     batches.iter().flat_map(|batch| batch.to_bytes().to_vec()).collect()
 }
 
-/// Cuts the file of the log's first segment to `size` bytes, as if the device had no more.
+/// Truncates the log's first segment file to `size` bytes, as if the rest had never reached the disk.
 fn cut_to(files: &TestDir, size: usize) {
     let path = files.path().join("topic-0/00000000000000000000.log");
     let file = fs::File::options().write(true).open(path).expect("opens");
     file.set_len(size as u64).expect("cuts");
 }
 
-/// Creates a log that has lost `lost` batches of its last checkpoint. Ten batches were synced.
+/// Creates a log of 50 checkpointed batches, of which the first ten were synced, and removes the last `lost`
+/// batches from its file.
 fn lost(files: &TestDir, lost: usize) -> Vec<Stamped> {
     let (dir, mut log) = create(files);
     let mut batches = append(&mut log, [1000; 10]);
@@ -58,7 +59,8 @@ fn lost(files: &TestDir, lost: usize) -> Vec<Stamped> {
     batches
 }
 
-/// Opens the log of [`lost`]. It needs a salvage if only a part of its synced batches is left.
+/// Opens the log that [`lost`] has created. It needs a salvage if some, but not all, of its synced batches
+/// are gone.
 fn reopen_after_loss(files: &TestDir, lost: usize) -> (LogDir, Log) {
     let (dir, mut log, _) = reopen(files, options());
     assert_eq!(log.is_closed(), (41..50).contains(&lost), "{lost} were lost");
@@ -68,22 +70,23 @@ fn reopen_after_loss(files: &TestDir, lost: usize) -> (LogDir, Log) {
     (dir, log)
 }
 
-/// True if verification began at the last index entry within the ten synced batches. It is not their first
-/// entry.
+/// True if verification began at the last index entry within the ten synced batches, and not at the start of
+/// the log.
 fn verified_from_synced(batches: &[Stamped], report: LoadReport) -> bool {
     (size_of(&batches[10..])..size_of(batches))
         .contains(&usize::try_from(report.checked_bytes).expect("small"))
 }
 
-/// Checks that the next start truncates nothing. Before it, `count` batches had been lost.
+/// Checks that the next recovery truncates nothing. `count`, the number of batches lost earlier, is only used
+/// in failure messages.
 fn check_all_batches(files: &TestDir, batches: &[Stamped], count: usize) {
     let (_dir, log, report) = reopen(files, options());
     assert_eq!((log.log_end(), report.truncated_bytes), (batches.len() as Offset, 0), "{count} were lost");
     assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(batches), "{count} were lost");
 }
 
-/// The checkpoint from before the power cut knows a longer file than there is. Later the file is that long
-/// again, with new batches in place of the lost ones.
+/// The checkpoint from before the power failure records a longer file than the one that survived. Later the
+/// file reaches that length again, but with new batches in place of the lost ones.
 #[test]
 fn keeps_batches_written_in_place_of_lost_ones() {
     for (count, synced) in [(20, true), (40, true), (45, true), (20, false)] {
@@ -100,7 +103,7 @@ fn keeps_batches_written_in_place_of_lost_ones() {
     }
 }
 
-/// A start that ends before it has opened the logs has not verified them.
+/// If the process dies during startup before it has opened the logs, the next startup must still verify them.
 #[test]
 fn verifies_logs_when_the_first_start_after_a_cut_dies() {
     let files = TestDir::new();
@@ -117,7 +120,7 @@ fn verifies_logs_when_the_first_start_after_a_cut_dies() {
     assert_eq!(report.truncated_bytes, size_of(&batches[25..]) as u64);
     drop((log, dir));
 
-    // The same for a start that shuts down cleanly without having opened any log.
+    // The same applies if the process shuts down cleanly without having opened any log.
     let files = TestDir::new();
     lost(&files, 0);
     fs::write(files.path().join("topic-0/00000000000000000000.log"), &bytes).expect("writes");
@@ -126,7 +129,8 @@ fn verifies_logs_when_the_first_start_after_a_cut_dies() {
     assert_eq!((dir.was_clean(), log.log_end()), (true, 25));
 }
 
-/// The pages of a failed sync can be read, but they never reach the disk. So no start may trust them.
+/// After a failed sync, the pages can still be read from the page cache although they never reach the disk.
+/// Therefore, having verified them once must not let a later startup trust them.
 #[test]
 fn verifies_batches_at_each_start_until_they_are_synced() {
     let files = TestDir::new();
@@ -161,13 +165,13 @@ fn trusts_a_closed_log() {
     assert_eq!((log.log_end(), report.checked_bytes), (33, size_of(&new) as u64));
     log.close().expect("closes");
     drop(dir);
-    // The log was closed, but the dir was not.
+    // The log was closed, but its directory was not.
     let (_dir, log, report) = reopen(&files, options());
     assert_eq!((log.log_end(), report.checked_bytes), (33, 0));
 }
 
-/// A disk that was removed and attached again loses the same batches as in a power cut.
-/// A disk that reports false syncs loses even more.
+/// A disk that was detached and attached again loses the same batches as in a power failure. A disk that
+/// acknowledges syncs without performing them loses even more.
 #[test]
 fn replaces_a_stale_checkpoint_before_new_appends() {
     for count in [20, 45, 50] {
@@ -187,7 +191,7 @@ fn small_segments() -> LogConfig {
 }
 
 /// Creates a log of ten batches, three per segment. The first `synced` batches were synced, and the last
-/// checkpoint knows the first `known` ones.
+/// checkpoint covers the first `known` ones.
 fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<Stamped> {
     let dir = files.open(options());
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(small_segments())).expect("creates");
@@ -206,7 +210,8 @@ fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<Stamped> {
     batches
 }
 
-/// One file is shorter after the power cut. Later files are shorter, too, or only their names are left.
+/// The power failure shortens one segment. The later segments are either intact or empty, and must be removed
+/// in both cases.
 #[test]
 fn removes_segments_behind_a_shortened_one() {
     let synced = [0, 2, 3];
@@ -240,8 +245,8 @@ fn removes_segments_behind_a_shortened_one() {
     }
 }
 
-/// A power cut could restore removed files, also empty ones, behind batches that were written and synced
-/// later.
+/// If the removal were not synced, another power failure could bring the removed files back, even empty ones,
+/// behind batches that were written and synced later.
 #[test]
 fn syncs_removal_of_files_with_the_next_append() {
     let files = TestDir::new();
@@ -259,8 +264,8 @@ fn syncs_removal_of_files_with_the_next_append() {
     assert!(refused.to_string().contains("sync"), "{refused}");
 }
 
-/// A file can also be shorter because of a truncation that the store has lost. Batches after the truncation
-/// were synced and must stay.
+/// A segment can also be shorter than its checkpoint says because it was truncated and the store has lost
+/// that update. The batches that were appended and synced after the truncation must stay.
 #[test]
 fn keeps_segments_behind_a_truncated_one() {
     for (to, sizes) in [(2, [2500, 10, 10, 3900, 10]), (2, [10, 3900, 10, 10, 3900]), (1, [3900; 5])] {
@@ -283,7 +288,7 @@ fn store(files: &TestDir) -> PathBuf {
     files.path().join(support::STORE)
 }
 
-/// A copy of the store as it was on the device earlier.
+/// A copy of the store as it was on disk at an earlier time.
 struct Old(tempfile::TempDir);
 
 impl Old {
@@ -299,7 +304,8 @@ impl Old {
     }
 }
 
-/// The power cut removes the truncation from the store, but the batches written after it stay in the file.
+/// The power failure loses the store's record of the truncation, but the batches written after it stay in the
+/// file.
 #[test]
 fn drops_epochs_of_truncated_batches_after_a_power_cut() {
     let files = TestDir::new();
@@ -333,7 +339,8 @@ fn of_producer(base: Offset, sequence: i32) -> Stamped {
     batch(base, 0, &[1], b"v", producer, Codec::None).stamped()
 }
 
-/// The snapshot of the synced batches replaces one that covers lost batches, also in the store.
+/// A producer snapshot that covers lost batches is replaced by the snapshot of the synced batches, in the
+/// store too.
 #[test]
 fn replaces_a_snapshot_that_covers_lost_batches() {
     let files = TestDir::new();
@@ -356,7 +363,8 @@ fn replaces_a_snapshot_that_covers_lost_batches() {
     assert_eq!(loaded, Loaded { restored: two, batches: vec![2], controls: 0 });
 }
 
-/// The last synced checkpoint has a snapshot from before the log start. The batches in between are gone.
+/// The last synced checkpoint has a producer snapshot from before the log start, and the batches in between
+/// are deleted.
 #[test]
 fn restores_producers_of_deleted_batches() {
     let files = TestDir::new();
@@ -452,8 +460,8 @@ fn has_no_recovery_point_without_a_checkpoint() {
     assert!(recovery_points().ends_with("topic 0 5\n"));
 }
 
-/// An interrupted move to another dir leaves the store's entries of the moved log. Later the partition may
-/// come back.
+/// An interrupted move to another log directory leaves the entries of the moved log in the store. They must
+/// not be used if the partition later returns to this directory.
 #[test]
 fn ignores_store_entries_of_an_earlier_log() {
     let files = TestDir::new();

@@ -1,4 +1,4 @@
-//! Recovery after crashes, damage and lost files.
+//! Recovery after crashes, corruption and lost files.
 
 use std::{fs, os::unix::fs::FileExt, path::Path, sync::Arc};
 
@@ -36,7 +36,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Creates a dir as a kill leaves it: five batches, the first three of them in a checkpoint.
+/// Creates a log directory as a killed process leaves it: five batches, the first three of them in a
+/// checkpoint.
 fn killed() -> (TestDir, Vec<Stamped>) {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
@@ -60,8 +61,9 @@ fn open_copy(original: &TestDir, damage: impl FnOnce(&Path)) -> (tempfile::TempD
     (temporary, dir, log, report)
 }
 
-/// A leader of epoch 3 wrote nothing and lost the leadership. Then it got missing batches of epoch 2 from the
-/// next leader. If epoch 3 still began before them, a follower would truncate committed batches.
+/// The leader of epoch 3 loses its leadership without having written anything, and then fetches missing
+/// batches of epoch 2 from the next leader. If its epoch cache still said that epoch 3 begins before these
+/// batches, a follower would truncate committed records.
 #[test]
 fn drops_an_empty_epoch_when_an_older_one_continues() {
     let files = TestDir::new();
@@ -88,7 +90,7 @@ fn truncates_a_torn_tail_to_whole_batches() {
             Some(*end)
         })
         .collect();
-    // The short run cuts at every fifth byte, and next to the ends of batches.
+    // The short version of this test truncates only at every fifth byte, and next to the ends of batches.
     let step = sized(5, 1);
     let is_tested = |cut: &usize| cut.is_multiple_of(step) || ends.iter().any(|end| end.abs_diff(*cut) <= 1);
     for cut in (ends[1]..=ends[4]).filter(is_tested) {
@@ -116,7 +118,8 @@ fn truncates_at_a_flipped_bit() {
             bytes[before + at] ^= 0x10;
             fs::write(segment, bytes).expect("writes");
         });
-        // Only a later batch could prove the base offset. The checksum proves length and format.
+        // Only a later batch could confirm the base offset, whereas the checksum confirms the length and the
+        // format version.
         if at >= 8 {
             assert_eq!(log.log_end(), if at <= 16 { 5 } else { 4 }, "byte {at}");
         }
@@ -142,7 +145,8 @@ fn restores_a_header_when_a_batch_follows() {
     }
 }
 
-/// Returns a killed dir with these batches, and its segment. No checkpoint has the batches.
+/// Returns the log directory of a killed process that has appended these batches, and the bytes of its
+/// segment. No checkpoint covers the batches.
 fn killed_with(batches: &[Stamped]) -> (TestDir, Vec<u8>) {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
@@ -162,7 +166,8 @@ fn keeps_the_start_of_an_epoch_when_the_next_batch_rots() {
     assert_eq!(read_all(&log.reader(), 0, 1 << 20), healthy);
 }
 
-/// The bytes are those of a torn batch, whose producer has put another batch behind the end of its stream.
+/// These bytes cannot be told apart from a torn batch whose producer has embedded another batch after the end
+/// of the compressed stream.
 #[test]
 fn cuts_a_compressed_batch_when_it_may_hide_another() {
     let compressed = batch(1, 0, &[1], b"value", Producer::NONE, Codec::Gzip).stamped();
@@ -172,7 +177,7 @@ fn cuts_a_compressed_batch_when_it_may_hide_another() {
     assert_eq!(log.log_end(), 1);
 }
 
-/// Only zeros at the end of a sector look like a power cut.
+/// A corrupt batch counts as torn by a power failure only if it has zeros up to the end of a sector.
 #[test]
 fn keeps_a_damaged_batch_when_it_is_not_torn() {
     let files = TestDir::new();
@@ -246,7 +251,7 @@ fn restores_snapshot_and_later_batches() {
     drop((log, dir));
     let (dir, log, loaded) = load(&files, options());
     assert_eq!(loaded, Loaded { restored: Some((2, b"two".to_vec())), batches: vec![2, 3], controls: 0 });
-    // The owner set no new snapshot, so the old one comes again.
+    // The log's owner has set no new snapshot, so the loader receives the old one again.
     log.close().expect("closes");
     dir.close(-1).expect("closes");
     let (_dir, _log, loaded) = load(&files, options());
@@ -597,10 +602,10 @@ fn keeps_a_stray_log_closed() {
     assert_eq!((log.topic_id(), log.log_end()), (topic_id(), 1));
 }
 
-/// Description of a damage, and a function that causes it.
+/// A description of one kind of corruption, and a function that causes it.
 type Damage = (&'static str, fn(&Path));
 
-/// Damages after which RocksDB cannot open a store.
+/// The kinds of corruption after which RocksDB cannot open a store.
 fn store_damages() -> [Damage; 5] {
     fn named(store: &Path, prefix: &str) -> Vec<std::path::PathBuf> {
         let entries = fs::read_dir(store).expect("lists").map(|entry| entry.expect("lists").path());
@@ -698,7 +703,7 @@ fn replaces_a_store_when_a_table_has_a_flipped_bit() {
     }
 }
 
-/// Each start adds a table, so some starts begin with a compaction.
+/// Each startup adds a table, so RocksDB runs a compaction during some of them.
 #[test]
 fn keeps_a_store_when_a_compaction_deletes_tables() {
     let files = TestDir::new();
@@ -714,7 +719,8 @@ fn keeps_a_store_when_a_compaction_deletes_tables() {
 fn keeps_a_store_when_the_system_refuses_to_open_it() {
     let (original, _) = killed();
     let store = original.path().join(support::STORE);
-    // A directory in place of the lock file: RocksDB cannot open it, but the store's files are sound.
+    // With a directory in place of the lock file, RocksDB cannot open the store although its files are
+    // intact.
     fs::remove_file(store.join("LOCK")).expect("removes");
     fs::create_dir(store.join("LOCK")).expect("creates");
     let clock: Arc<dyn Clock> = Arc::new(StoppedClock::default());
@@ -723,7 +729,7 @@ fn keeps_a_store_when_the_system_refuses_to_open_it() {
     assert_eq!(set_aside(original.path()), 0);
 }
 
-/// The damaged length covers many later batches. Reading them all could fill the memory.
+/// The corrupt length field covers many later batches, and reading them all could exhaust the memory.
 #[test]
 fn finds_damaged_length_when_searching_a_timestamp() {
     let files = TestDir::new();
@@ -734,5 +740,5 @@ fn finds_damaged_length_when_searching_a_timestamp() {
     file.write_all_at(&300_000_u32.to_be_bytes(), 8).expect("writes");
     let found = log.reader().find_by_timestamp(0, &mut |_| true);
     let Err(Fault::Segment { position: 0, what, .. }) = found else { panic!("found {found:?}") };
-    assert!(what.starts_with("a batch is damaged"), "{what}");
+    assert!(what.starts_with("a batch is corrupt"), "{what}");
 }

@@ -9,7 +9,7 @@ use ottla_types::Offset;
 
 use crate::support::{TestDir, batch, partition, topic_id};
 
-/// Returns the producers before `offset`, with a transaction from offset 1 that is aborted later.
+/// Returns the producer state at `offset`, with a transaction that begins at offset 1 and is aborted later.
 fn producers(offset: Offset) -> ProducerTable {
     let aborted =
         AbortedTransaction { producer_id: 7, first_offset: 1, last_offset: 99, last_stable_offset: 100 };
@@ -38,7 +38,8 @@ fn reopen(files: &TestDir) -> (LogDir, Log) {
     (dir, log)
 }
 
-/// Returns both starts, the first offsets of the epochs, and the start of the first open transaction.
+/// Returns the remote and the local log start, the first offsets of the epochs, and the start of the first
+/// open transaction.
 fn head(log: &Log) -> (Option<Offset>, Offset, Vec<Offset>, Option<Offset>) {
     let snapshot = log.reader().producers_at_start().expect("reads").unwrap_or_default();
     let open = ProducerTable::from_snapshot(&snapshot).ok().and_then(|table| table.first_unstable());

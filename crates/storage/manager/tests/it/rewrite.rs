@@ -1,5 +1,5 @@
-//! Replaces sealed segments as a cleaning does: readers go on, and a crash leaves the old or the new
-//! segments.
+//! Replaces sealed segments as compaction does. Readers must be able to continue, and a crash must leave
+//! either the old or the new segments.
 
 use std::{
     cell::Cell,
@@ -49,7 +49,7 @@ fn create(files: &TestDir) -> (LogDir, Log) {
     (dir, log)
 }
 
-/// Steps of different sizes without pauses.
+/// Transfers data in steps of varying size, without throttling.
 #[derive(Default)]
 struct Steps(Cell<usize>);
 
@@ -157,7 +157,8 @@ fn serves_readers_while_segments_are_replaced() {
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| {
             let mut rounds = 0;
-            // An empty last batch would end the loop, so the marker is the number of segments.
+            // Reads until the cleaning has reduced the number of segments. The content is not used for this,
+            // because an empty last batch would end the loop.
             while reader.segments().len() > 3 || rounds < 20 {
                 let mut from = 0;
                 while from < 45 {
@@ -176,7 +177,7 @@ fn serves_readers_while_segments_are_replaced() {
     });
 }
 
-/// Large segments are written in several steps, past the page cache.
+/// Large segments are written in several steps, bypassing the page cache.
 #[test]
 fn copies_large_segments_in_several_steps() {
     let files = TestDir::new();
@@ -207,7 +208,8 @@ fn copies_large_segments_in_several_steps() {
     assert!(read_all(&log.reader(), 0, 1 << 20) == expected);
 }
 
-/// The new file has the name of an old one. With one open file, readers often open files again.
+/// The new segment file has the same name as an old one. The limit of one open file forces readers to reopen
+/// files often.
 #[test]
 fn keeps_new_segment_when_readers_reopen_old_one() {
     let files = TestDir::new();
@@ -271,7 +273,8 @@ fn copy_all(from: &Path, to: &Path) {
     }
 }
 
-/// Files of a replacement that was interrupted after `step` steps. Returns true if the new segment counts.
+/// Creates the files that a replacement leaves when it is interrupted after `step` steps. Returns true if
+/// recovery must use the new segment.
 fn interrupt(dir: &Path, step: usize, new: &[u8], old: &[Offset]) -> bool {
     let log = |base: Offset| dir.join(format!("topic-0/{base:020}.log"));
     let rename = |from: &Path, to: &str| fs::rename(from, from.with_extension(to)).expect("renames");
@@ -332,7 +335,7 @@ fn leaves_old_or_new_segments_after_a_crash() {
         assert!(content(&log.reader()) == expected(55, clean_to), "second start after step {step}");
     }
 
-    // A power cut keeps the new segment, and still restores an old one.
+    // A power failure preserves the new segment, but also brings back one of the old ones.
     let files = TestDir::new();
     copy_all(before.path(), files.path());
     mark_as_replacing(&files);
@@ -406,7 +409,8 @@ fn keeps_cleaned_offset_in_kafkas_checkpoint() {
     assert_eq!(text(), "0\n0\n", "new records must not count as clean");
 }
 
-/// The first attempt leaves its result for the next start, which must not remove it.
+/// The failed first attempt leaves its output for the next startup to complete, so a second attempt must not
+/// remove it.
 #[test]
 fn refuses_to_clean_again_when_a_replacement_failed() {
     let files = TestDir::new();

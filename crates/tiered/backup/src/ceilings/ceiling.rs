@@ -1,4 +1,5 @@
-//! The ceilings that the registry's notes need, their names in the bucket, and the notes after a restore.
+//! Computes the ceilings for the schema registry's id reservations, their object names, and the reservations
+//! that a restored cluster starts with.
 
 use std::collections::BTreeSet;
 
@@ -10,26 +11,30 @@ use ottla_config::{
 
 /// Number of ids that each restore skips.
 const SKIPPED_BY_RESTORE: i32 = 1_000_000;
-/// Ceilings are multiples of this number. So after a restore, contexts with few ids need no new ceiling.
+/// Ceilings are multiples of this number, so that contexts with few ids need no new ceiling after a restore.
 const STEP: i64 = SKIPPED_BY_RESTORE as i64 / 2;
-/// A name of over twice this size gets a slash after so many bytes, because file names have a limit.
+/// File names have a length limit, so a name of more than twice this size is split with a slash after this
+/// many bytes.
 const PIECE_BYTES: usize = 100;
 
-/// An empty object whose name says that schema ids are below a number. So damage cannot change it.
+/// An upper bound for schema ids. It is stored as the name of an empty object, so that corruption cannot
+/// change it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Ceiling {
-    /// The context, with its dot. `None` stands for all contexts that have no higher ceiling.
+    /// The schema context, including its leading dot. `None` applies to all contexts that have no higher
+    /// ceiling.
     context: Option<String>,
     below: i64,
 }
 
 impl Ceiling {
-    /// Returns the common beginning of the names, with the final slash.
+    /// Returns the common prefix of the object names, including the final slash.
     pub(crate) fn directory(prefix: &str) -> String {
         format!("{prefix}ottla-schema-ids/")
     }
 
-    /// Returns the ceilings above the ids in these dynamic defaults. There are none without a note.
+    /// Returns the ceilings for the ids that are reserved in these cluster-wide broker configs. There are
+    /// none without reservations.
     pub(crate) fn all_of(defaults: &Overrides) -> Result<BTreeSet<Self>, Unreadable> {
         if !schema_ids::is_used(defaults) {
             return Ok(BTreeSet::new());
@@ -38,7 +43,8 @@ impl Ceiling {
         let common = Self::above(None, skipped.into());
         let notes = NOTES.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
         let own = notes.filter_map(|(context, note)| {
-            // No schema has the id of a mark. So a permanent deletion, which writes one, needs no store.
+            // No schema has the id of a marker record, so it needs no ceiling. As a result, a permanent
+            // deletion, which writes such a marker, does not depend on object storage.
             let ends_with_mark = note.skipped >= skipped && note.mark == note.highest;
             let highest = i64::from(note.after_restores(skipped).highest) - i64::from(ends_with_mark);
             (highest >= common.below).then(|| Self::above(Some(context.to_owned()), highest))
@@ -50,7 +56,8 @@ impl Ceiling {
         Self { context, below: (id / STEP + 1) * STEP }
     }
 
-    /// Returns the whole name, such as `ottla-schema-ids/in.team-5500000` or `ottla-schema-ids/all-500000`.
+    /// Returns the full object name, such as `ottla-schema-ids/in.team-5500000` or
+    /// `ottla-schema-ids/all-500000`.
     pub(crate) fn name(&self, prefix: &str) -> String {
         let mut name = match &self.context {
             Some(context) => format!("in{context}-{}", self.below),
@@ -62,7 +69,7 @@ impl Ceiling {
         Self::directory(prefix) + &name
     }
 
-    /// Parses a whole name. `None` for other objects.
+    /// Parses a full object name. Returns `None` for other objects.
     pub(crate) fn parse(prefix: &str, name: &str) -> Option<Self> {
         let joined = name.strip_prefix(&Self::directory(prefix))?.replace('/', "");
         let (scope, below) = joined.rsplit_once('-')?;
@@ -73,8 +80,8 @@ impl Ceiling {
     }
 }
 
-/// Returns the notes with which a restored cluster continues above the bucket's `ceilings`, and above the
-/// notes in the backup's `defaults`. They replace or complete those.
+/// Returns the changes to the backup's `defaults` that make a restored cluster assign schema ids above both
+/// the bucket's `ceilings` and the reservations in the backup.
 pub(crate) fn notes_after_restore(
     defaults: &Overrides,
     ceilings: &BTreeSet<Ceiling>,
@@ -83,7 +90,7 @@ pub(crate) fn notes_after_restore(
     let mut writes = Vec::new();
     // The order of the set puts the common ceilings first, and each context's highest one last.
     for Ceiling { context, below } in ceilings {
-        // With the ids that this restore skips, this is half a million above the ceiling.
+        // Once the ids that this restore skips are added, this is half a million above the ceiling.
         let highest = i32::try_from(below - STEP).unwrap_or(i32::MAX);
         let Some(context) = context else {
             skipped = skipped.max(highest);
@@ -98,7 +105,7 @@ pub(crate) fn notes_after_restore(
     Ok(writes)
 }
 
-/// True if the registry can give ids in this context. Such a text is safe in a name.
+/// True if the registry can assign ids in this context, which also makes it safe to use in an object name.
 fn is_context(text: &str) -> bool {
     text.starts_with('.') && SchemaRegistryConfig::is_context(text)
 }
@@ -107,7 +114,8 @@ fn is_context(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Returns dynamic defaults with the highest id and the mark of each context. They predate all restores.
+    /// Returns cluster-wide broker configs with the highest id and the marker id of each context, as they are
+    /// before any restore.
     fn notes(contexts: &[(&str, i32, i32)]) -> Overrides {
         let mut defaults = Overrides::new();
         for &(context, highest, mark) in contexts {

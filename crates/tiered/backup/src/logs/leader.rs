@@ -18,11 +18,11 @@ use tracing::{debug, warn};
 
 use super::{CompactedParts, find_series, restore::download, source};
 
-/// Number of rounds between two checks of the objects. The first ones come sooner, because a replaced leader
-/// may still write.
+/// Number of rounds between two checks of the backup's objects. The first checks are more frequent, because
+/// the previous leader may still be writing.
 const CHECK_ROUNDS: u64 = 64;
 
-/// Fails if a series has a newer format, or if the store cannot tell. Reads its smallest chunk.
+/// Reads the smallest chunk of a series, and fails if it has a newer format or if object storage fails.
 pub(super) async fn check_format(
     bucket: &Bucket,
     id: TopicPartitionId,
@@ -42,7 +42,7 @@ pub(super) struct Leader {
     tip: Option<Tip>,
     /// Number of the next series.
     next_number: u32,
-    /// A series with a damaged chunk.
+    /// A series with a corrupt or missing chunk, which must not be continued.
     damaged: Option<SeriesId>,
     /// Chunks that the last check has found obsolete.
     pub(super) obsolete: Vec<Chunk>,
@@ -53,7 +53,8 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    /// Creates a leader that knows nothing of the bucket. `now` chooses the first chunk to read back.
+    /// Creates the state for a new leadership, without reading the bucket. `now` seeds the choice of the
+    /// first chunk to read back.
     pub(super) fn new(replica: Arc<Replica>, generation: Generation, now: Millis) -> Self {
         Self {
             epoch: replica.view().leader_epoch,
@@ -80,7 +81,7 @@ impl Leader {
         view.is_leader && view.leader_epoch == self.epoch
     }
 
-    /// Counts a round.
+    /// Counts a round, and schedules a check if one is due.
     pub(super) fn begin_round(&mut self) {
         self.rounds += 1;
         self.is_check_due |= self.rounds.is_power_of_two() || self.rounds.is_multiple_of(CHECK_ROUNDS);
@@ -89,10 +90,10 @@ impl Leader {
     /// Writes the next chunk, if one is due. True if the backup is then up to date.
     ///
     /// # Errors
-    /// The reason with the remedy.
+    /// A message with the remedy.
     pub(super) async fn advance(&mut self, parts: &CompactedParts) -> Result<bool, String> {
-        let now = parts.tiering.owner().store_now().ok_or("the store's clock is not known yet")?;
-        // The backup of the metadata may lack the topic.
+        let now = parts.tiering.owner().store_now().ok_or("the bucket's time is not known yet")?;
+        // Store the topic's description first, because the metadata backup may not contain the topic yet.
         parts.tiering.describe(self.replica.id().topic).await?;
         if self.is_check_due {
             self.check(parts, now).await?;
@@ -105,7 +106,8 @@ impl Leader {
             Step::Renew => self.tip = None,
             Step::RenewAfterLoss => {
                 warn!(
-                    "{} has lost records that its backup has, so a new copy begins. The older copy is in {}",
+                    "{} has lost records that are in its backup, so a new backup is started. The old one is \
+                     in {}",
                     self.replica.name(),
                     directory(parts.tiering.bucket().prefix(), self.replica.id())
                 );
@@ -122,12 +124,13 @@ impl Leader {
 
     fn log(&self) -> Result<LogState, String> {
         let log =
-            self.replica.leader_log().ok_or("the disk does not answer. Check this broker's log dirs")?;
+            self.replica.leader_log().ok_or("the disk is not responding. Check the log directories")?;
         let last_stable_offset = log.last_stable_offset.max(log.lineage.log_start);
         Ok(LogState { lineage: log.lineage, last_stable_offset, size: self.replica.size() })
     }
 
-    /// Writes the chunk after the tip, or the first chunk of a new series. True if the chunk is whole.
+    /// Writes the chunk after the tip, or the first chunk of a new series. Returns true if the chunk reaches
+    /// the last stable offset.
     async fn write(&mut self, parts: &CompactedParts, log: &LogState, now: Millis) -> Result<bool, String> {
         let last = self.tip.map(|tip| tip.last);
         let from = last.map_or(log.lineage.log_start, |last| last.end);
@@ -138,7 +141,7 @@ impl Leader {
         if !self.leads() {
             return Err("the leader has changed".into());
         }
-        // After an outage, the last known time of the store is old.
+        // After an outage, the last known time of the object store is stale.
         let latest = now.max(parts.clock.wall());
         let retention_ms = self.replica.settings().delete_retention_ms;
         if contents.is_compacted && self.tip.is_some_and(|tip| tip.may_miss_tombstones(retention_ms, latest))
@@ -186,7 +189,7 @@ impl Leader {
         }
         if let Some(damage) = self.find_damage(parts, newest).await? {
             warn!(
-                "The backup of {} is written again, because {damage}. Check the store",
+                "Rewriting the backup of {}, because {damage}. Check the object store",
                 self.replica.name()
             );
             parts.counts.errors.add(1);
@@ -200,7 +203,7 @@ impl Leader {
             if obsolete.iter().any(|chunk| chunk.series == series.id)
                 && let Err(why) = check_format(bucket, self.replica.id(), series).await
             {
-                warn!("Old chunks of the backup of {} stay in the bucket: {why}", self.replica.name());
+                warn!("Cannot delete old chunks of the backup of {}: {why}", self.replica.name());
                 parts.counts.errors.add(1);
                 obsolete.retain(|chunk| chunk.series != series.id);
             }
@@ -209,7 +212,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Reads one chunk of a series back. Returns the damage of the series, if some is found.
+    /// Verifies a series by reading one of its chunks back. Returns a description of the problem if a chunk
+    /// is corrupt or missing.
     async fn find_damage(
         &mut self,
         parts: &CompactedParts,

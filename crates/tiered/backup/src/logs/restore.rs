@@ -1,4 +1,4 @@
-//! The compacted partitions that a restore brings back.
+//! Selects and verifies the backups of compacted partitions for a restore.
 
 mod connect;
 mod refill;
@@ -24,7 +24,7 @@ use self::connect::Connectors;
 pub use self::refill::Refills;
 pub(super) use self::verify::download;
 
-/// Number of partitions that are verified at a time, and of chunks that each downloads at a time.
+/// Number of partitions that are verified concurrently, and of concurrent chunk downloads for each of them.
 const PARALLEL: usize = 4;
 
 /// The backups of all partitions of compacted topics.
@@ -37,16 +37,17 @@ pub(crate) struct Logs {
 #[derive(Debug)]
 struct Verified {
     name: TopicPartition,
-    /// Chains that end with a whole chunk. The first one is restored. Only source offsets have older ones.
+    /// Chains of chunks that end with a chunk that reached the last stable offset, newest first. Normally the
+    /// first one is restored. Older chains are only collected for partitions with Connect's source offsets.
     chains: Vec<Vec<Stored>>,
     connectors: Connectors,
     /// True if the partition has the source offsets of Kafka Connect.
     has_source_offsets: bool,
     /// Records from this offset on are left out.
     cut: Option<Offset>,
-    /// Least of the batches' greatest timestamps.
+    /// The lowest `max_timestamp` of any batch.
     oldest: Option<Millis>,
-    /// Faults because of which records are missing.
+    /// Descriptions of corrupt or missing objects that cause a loss of records.
     damage: Vec<String>,
     /// Objects that are left out for other reasons.
     notes: Vec<String>,
@@ -67,10 +68,10 @@ impl Verified {
 }
 
 impl Logs {
-    /// Downloads and verifies the backups of these topics. Adds a line to `damage` for lost records.
+    /// Downloads and verifies the backups of these topics. Adds a line to `damage` for each loss of records.
     ///
     /// # Errors
-    /// If the store fails.
+    /// If object storage fails.
     pub(crate) async fn read(
         bucket: &Bucket,
         history: &History,
@@ -94,8 +95,9 @@ impl Logs {
         Ok(logs)
     }
 
-    /// Marks the partitions with source offsets. They lose their newest records, so the form of their keys
-    /// is not enough: the topic's name or Connect's configs must agree.
+    /// Marks the partitions that hold Connect's source offsets. The restore drops their newest records, so a
+    /// matching key format is not enough evidence: either the topic name must contain "offset", or one of the
+    /// connectors must appear in Connect's configs.
     fn find_source_offsets(&mut self) {
         let configured: BTreeSet<String> =
             self.partitions.values().flat_map(|log| log.connectors.configured.iter().cloned()).collect();
@@ -120,7 +122,7 @@ impl Logs {
         self.of_topic(topic).any(|log| log.has_source_offsets)
     }
 
-    /// Leaves out the records of a partition from `end` on. New records do not take their offsets.
+    /// Leaves out the records of a partition from `end` on. Their offsets are not reused for new records.
     pub(crate) fn cut(&mut self, id: TopicPartitionId, end: Offset) {
         if let Some(log) = self.partitions.get_mut(&id) {
             log.cut = (end < log.range().end).then_some(end);
@@ -149,7 +151,7 @@ impl Logs {
             if !log.connectors.with_offsets.is_empty() && !self.has_source_offsets(id.topic) {
                 losses.push(format!(
                     "older positions in {}, whose keys look like source offsets of unknown connectors. If \
-                     they are, set these connectors back",
+                     they are, rewind these connectors",
                     log.name
                 ));
             }

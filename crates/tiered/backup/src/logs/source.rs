@@ -18,7 +18,8 @@ pub(super) fn memory(log_bytes: u64) -> usize {
 
 /// The contents of a chunk.
 pub(super) struct Contents {
-    /// The committed batches. They name no producer, so a restored log needs no markers.
+    /// The committed batches. Their producer ids are removed, so that a restored log needs no transaction
+    /// markers.
     pub(super) batches: Vec<u8>,
     /// The offset at which the next chunk continues.
     pub(super) end: Offset,
@@ -26,7 +27,8 @@ pub(super) struct Contents {
     pub(super) is_compacted: bool,
 }
 
-/// Reads the beginning of `offsets`, which are stable. Waits for the disk.
+/// Reads one chunk from the start of `offsets`, which must be below the last stable offset. Blocks on disk
+/// I/O.
 pub(super) fn read(replica: &Replica, offsets: Range<Offset>) -> Result<Contents, ErrorCode> {
     // A growing buffer could take twice the reserved memory.
     let batches = Vec::with_capacity(memory(replica.size()) + TRAILER_BYTES);

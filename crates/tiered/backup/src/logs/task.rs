@@ -18,24 +18,26 @@ use super::{CompactedCounts, leader::Leader, unused::Unused};
 const PARALLEL_CHUNKS: usize = 8;
 /// Longest pause in ms while the cluster does not own the bucket.
 const RETRY_MS: i64 = 5000;
-/// Time in ms for which the cluster may not own the bucket. Later rounds count as errors.
+/// Time in ms for which it is tolerated that the cluster does not own the bucket. Later rounds count as
+/// errors.
 const PATIENCE_MS: i64 = 30_000;
 /// Number of chunks that are deleted after one confirmation of the bucket's owner.
 pub(super) const DELETIONS: usize = 100;
 
-/// The parts of a broker that the backups of compacted topics need.
+/// The broker components that the backups of compacted topics depend on.
 pub struct CompactedParts {
     /// Tiered storage, which has the bucket and knows its owner.
     pub tiering: Arc<Tiering>,
     /// This broker's replica manager, which also has the metadata and the configuration.
     pub replicas: Arc<ReplicaManager>,
-    /// Counters for the page of metrics.
+    /// Counters for the metrics endpoint.
     pub counts: Arc<CompactedCounts>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Starts a round every `ottla.remote.backup.interval.ms`. A stop does not wait for the bucket.
+/// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
+/// bucket.
 pub fn start_compacted(parts: CompactedParts) -> Task {
     Task::start("compacted-backups", run(parts))
 }
@@ -45,10 +47,10 @@ type Leaders = HashMap<TopicPartitionId, Leader>;
 /// The result of a round.
 enum Outcome {
     Complete,
-    /// The round's time is over, or a leader has changed.
+    /// The round ran out of time, or a leader has changed.
     Unfinished,
-    /// The cluster does not own the bucket, or cannot tell, or this broker has no session. Other parts log
-    /// the reason.
+    /// The cluster does not own the bucket or cannot confirm that it does, or this broker has no controller
+    /// session. Other components log the reason.
     NotOwner,
     /// A partition has failed, for this reason.
     Failed(String),
@@ -97,7 +99,7 @@ async fn run(parts: CompactedParts) {
             delete_obsolete(&parts, &mut leaders, next).await.and(unused.sweep(&parts).await)
         });
         if let Some(Err(why)) = run_while(has_session, deletion).await {
-            debug!("Replaced backups of compacted topics stay for now: {why}");
+            debug!("Cannot delete obsolete backups of compacted topics yet: {why}");
         }
         tokio::time::sleep(millis(next.since(parts.clock.ticks()).max(1))).await;
     }
@@ -129,8 +131,8 @@ async fn round(parts: &CompactedParts, leaders: &mut Leaders, deadline: Millis) 
     take_turns(parts, leaders, deadline).await
 }
 
-/// Lets the partitions write one chunk at a time, so that a large one delays no other. Each gets at least one
-/// turn.
+/// Lets the partitions write one chunk at a time in round-robin order, so that a large partition does not
+/// delay the others. Each gets at least one turn.
 async fn take_turns(parts: &CompactedParts, leaders: &mut Leaders, deadline: Millis) -> Outcome {
     let mut waiting: VecDeque<&mut Leader> = leaders.values_mut().collect();
     let mut running = FuturesUnordered::new();
@@ -154,7 +156,7 @@ async fn take_turns(parts: &CompactedParts, leaders: &mut Leaders, deadline: Mil
     }
 }
 
-/// Deletes some obsolete chunks, and more until the monotonic `deadline`.
+/// Deletes one batch of obsolete chunks, and then further batches until the monotonic `deadline`.
 async fn delete_obsolete(
     parts: &CompactedParts,
     leaders: &mut Leaders,

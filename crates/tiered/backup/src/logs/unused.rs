@@ -16,10 +16,10 @@ use tracing::info;
 
 use super::{CompactedParts, find_series, leader::check_format, task::DELETIONS};
 
-/// Number of rounds between two searches. Unused backups wait that long.
+/// Number of rounds between two searches for unused backups.
 const SEARCH_ROUNDS: u64 = 32;
 
-/// Knowledge that one search leaves to the next.
+/// The state that is kept between searches.
 #[derive(Default)]
 pub(super) struct Unused {
     rounds: u64,
@@ -27,7 +27,7 @@ pub(super) struct Unused {
 }
 
 impl Unused {
-    /// Counts a round. Now and then, deletes the unused backups of the partitions that this broker leads.
+    /// Counts a round, and periodically deletes the unused backups of the partitions that this broker leads.
     pub(super) async fn sweep(&mut self, parts: &CompactedParts) -> Result<(), String> {
         let owner = parts.tiering.owner();
         self.rounds += 1;
@@ -62,7 +62,8 @@ async fn find(parts: &CompactedParts) -> Result<HashMap<TopicPartitionId, Vec<St
     Ok(unused)
 }
 
-/// Returns the objects of a partition's backup. `None` if it has none, or the log still has some records.
+/// Returns the objects of a partition's backup. Returns `None` if there are none, or if the log still
+/// contains some of the backed-up records.
 async fn unused_objects(parts: &CompactedParts, replica: &Replica) -> Result<Option<Vec<String>>, String> {
     let bucket = parts.tiering.bucket();
     let directory = directory(bucket.prefix(), replica.id());

@@ -15,15 +15,15 @@ use super::{
     snapshot::{Group, Position, Snapshot},
 };
 
-/// Endings of the topics through which a Streams application sends records to itself. Their names begin with
-/// the group's id. The last two belong to joins by foreign keys.
+/// Name suffixes of the topics through which a Streams application sends records to itself. Their names begin
+/// with the group id. The last two are used by foreign-key joins.
 const REPARTITION_ENDINGS: [&str; 3] =
     ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
 
 /// The objects of one partition of `__consumer_offsets`, newest first.
 type History = [(Name, Snapshot)];
 
-/// The facts that decide about all positions, and the positions that are chosen so far.
+/// The inputs for choosing positions, and the positions that have been chosen so far.
 pub(super) struct Chooser<'a> {
     image: &'a Image,
     logs: &'a RestoredLogs,
@@ -68,7 +68,8 @@ impl<'a> Chooser<'a> {
             };
             let mut group = Group { is_share: newest.is_share, ..Group::default() };
             for partition in self.partitions_of(newest) {
-                // The lowest position counts, because an operator may have set the group back meanwhile.
+                // Use the lowest position since the chosen object, because an operator may have rewound the
+                // group in the meantime.
                 let all = since_chosen.iter().map(|(_, groups)| position(groups, id, partition));
                 let lowest = all.min_by_key(|one| one.map(|one| one.offset)).flatten();
                 let restored = self.fit(partition, lowest);
@@ -91,10 +92,11 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// Returns the index of the newest object with which the group skips nothing.
+    /// Returns the index of the newest object whose positions make the group skip nothing.
     ///
-    /// Records in repartition topics are lost, or Streams has deleted them. So the group goes back to
-    /// positions whose records in those topics it had processed. A record can pass each such topic once.
+    /// The records in repartition topics are lost, or Streams has already deleted them. The group must
+    /// therefore go back to positions whose output to those topics it had already consumed. A record can pass
+    /// through each repartition topic once, so this step is repeated once per topic.
     fn newest_safe(&self, group: &str, history: &History) -> Option<usize> {
         let mut index = history.iter().position(|(name, _)| self.cover.has(*name))?;
         let topics = self.repartitions.get(group).map_or(&[][..], Vec::as_slice);
@@ -106,8 +108,8 @@ impl<'a> Chooser<'a> {
         Some(index)
     }
 
-    /// Returns the partitions in which a group gets a position. Those without a commit are among them, since
-    /// `auto.offset.reset=latest` would skip their records.
+    /// Returns the partitions for which a group gets a position. This includes partitions of its topics that
+    /// have no committed offset, because `auto.offset.reset=latest` would skip their records.
     fn partitions_of(&self, group: &Group) -> BTreeSet<TopicPartitionId> {
         let topics: BTreeSet<TopicId> = group.positions.keys().map(|id| id.topic).collect();
         let mut partitions = BTreeSet::new();
@@ -123,7 +125,8 @@ impl<'a> Chooser<'a> {
         partitions
     }
 
-    /// Returns the nearest position within the restored log. Outside of it, a consumer may reset to the end.
+    /// Clamps a position to the restored log, because a consumer whose offset is out of range may reset to
+    /// the end.
     fn fit(&self, partition: TopicPartitionId, position: Option<&Position>) -> Position {
         let log = self.log(partition);
         match position {
@@ -158,7 +161,8 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// Returns the positions. Fails if an application may skip input, and the operator has made no choice.
+    /// Returns the positions. Fails if an application might skip input and the operator has not passed
+    /// `--offsets`.
     pub(super) fn finish(mut self) -> Result<Positions, String> {
         self.chosen.limited_by = self.cover.limited_by.map(|id| self.name_of(id));
         let of_groups = self.chosen.groups.values().flat_map(|group| &group.positions);
@@ -172,7 +176,8 @@ impl<'a> Chooser<'a> {
         Ok(self.chosen)
     }
 
-    /// Returns the names of the topics whose records are all lost, and may be the output of any group.
+    /// Returns the names of the topics whose records are all lost, and which could have been the output of
+    /// any group.
     fn outside(&self) -> BTreeSet<String> {
         let repartitions = self.repartitions.values().flatten().map(|topic| topic.id);
         let harmless: BTreeSet<TopicId> = self.logs.keys().map(|id| id.topic).chain(repartitions).collect();
@@ -189,7 +194,8 @@ impl<'a> Chooser<'a> {
     }
 }
 
-/// Returns the group of a repartition topic. The longest id wins, because one id may begin with another.
+/// Returns the group of a repartition topic. The longest matching id wins, because one id may be a prefix of
+/// another.
 fn repartitioning_group<'a>(topic: &'a str, groups: &BTreeSet<Arc<str>>) -> Option<&'a str> {
     let stem = REPARTITION_ENDINGS.iter().find_map(|ending| topic.strip_suffix(ending))?;
     stem.rmatch_indices('-').map(|(at, _)| &stem[..at]).find(|id| groups.contains(*id))

@@ -18,18 +18,19 @@ use super::{
 };
 use crate::BackupParts;
 
-/// Longest wait for the coordinators or the controller. Afterwards, the round leaves the part out.
+/// Timeout for the coordinators and the controller, after which the round skips that part of the backup.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Number of share partitions whose starts are requested at a time. The others follow.
+/// Number of share partitions whose start offsets are requested concurrently.
 const PARALLEL_SUMMARIES: usize = 256;
-/// Maximum number of positions that an async worker encodes. With more, another thread takes its tasks.
+/// Maximum number of positions that are encoded without `block_in_place`.
 const MANY_POSITIONS: usize = 500;
 
-/// Returns the entries of [`Part::Offsets`]. `None` if a coordinator does not answer.
+/// Returns the entries of [`Part::Offsets`], or `None` if a coordinator does not respond.
 pub(crate) async fn collect_groups(parts: &BackupParts, shard: i32) -> Result<Option<Vec<Bytes>>, String> {
     let Ok(Some(groups)) = timeout(PATIENCE, groups(parts, shard)).await else { return Ok(None) };
     let count: usize = groups.values().map(|group| group.positions.len()).sum();
-    // The ids are from an earlier image. This image drops a topic that was replaced during the collection.
+    // The topic ids come from an earlier image. Encoding with the current one drops any topic that was
+    // recreated during the collection.
     block_in_place_if(count > MANY_POSITIONS, || snapshot::encode(&groups, &parts.replicas.image())).map(Some)
 }
 
@@ -97,8 +98,9 @@ pub(crate) fn collect_sources(parts: &BackupParts) -> Option<Vec<Bytes>> {
     })
 }
 
-/// Returns the entries of [`Part::Ends`]. The objects `known` must exist already. `None` if no controller
-/// confirms this broker's metadata: a replaced leader would note ends that are too low.
+/// Returns the entries of [`Part::Ends`]. The objects in `known` must already exist. Returns `None` if no
+/// controller confirms that this broker's metadata is current, because a stale leader would record end
+/// offsets that are too low.
 pub(crate) async fn collect_ends(parts: &BackupParts, known: &[Name]) -> Option<Vec<Bytes>> {
     if !timeout(PATIENCE, parts.controller.catch_up()).await.unwrap_or(false) {
         return None;

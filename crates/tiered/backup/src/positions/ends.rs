@@ -1,4 +1,5 @@
-//! The ends of partitions that brokers have noted, and the positions that those ends cover.
+//! The log end offsets that brokers record in each round, and the computation of the positions that they
+//! cover. The parent module explains the rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +11,10 @@ use uuid::Uuid;
 /// One offset for each partition.
 pub(super) type Offsets = BTreeMap<TopicPartitionId, Offset>;
 
-/// The ends that one broker has noted in one round.
+/// The log end offsets that one broker has recorded in one round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ends {
-    /// The newest objects with positions that existed before the broker took the other fields.
+    /// The newest objects with positions that existed before the broker collected the other fields.
     pub(super) after: BTreeMap<Part, Name>,
     /// Number of partitions of each topic in the cluster.
     pub(super) topics: BTreeMap<TopicId, i32>,
@@ -50,13 +51,15 @@ impl Ends {
         Some(ends)
     }
 
-    /// Returns the end of a partition, which is 0 before its creation. `None` if the broker did not lead it.
+    /// Returns the end offset of a partition, which is 0 if it did not exist yet. Returns `None` if the
+    /// broker did not lead it.
     fn of(&self, id: TopicPartitionId) -> Option<Offset> {
         let exists = self.topics.get(&id.topic).is_some_and(|count| id.partition < *count);
         self.led.get(&id).copied().or((!exists).then_some(0))
     }
 
-    /// Returns a value that grows with each new object in `after`. It orders the ends of different brokers.
+    /// Returns a sort key that grows with each new object in `after`. It orders the entries of different
+    /// brokers.
     fn progress(&self) -> (usize, i64, i128) {
         let epochs = self.after.values().map(|name| i64::from(name.epoch)).sum();
         (self.after.len(), epochs, self.after.values().map(|name| i128::from(name.at.0)).sum())
@@ -88,10 +91,10 @@ pub(super) fn decode_offsets(mut entry: &[u8]) -> Option<Offsets> {
 /// The ends of all brokers and rounds, oldest first.
 pub(super) struct AllEnds(Vec<Ends>);
 
-/// The objects with positions that were written before any partition grew beyond its limit.
+/// The set of objects with positions that were written before any partition grew beyond its limit.
 pub(super) struct Cover<'a> {
-    /// The newest ends in which a partition was within its limit, for all partitions. `None` stands for
-    /// partitions without such ends.
+    /// For each partition, the newest [`Ends`] in which it was within its limit, without duplicates. `None`
+    /// represents the partitions that have no such proof.
     proofs: Vec<Option<&'a Ends>>,
     /// The partition with the oldest proof.
     pub(super) limited_by: Option<TopicPartitionId>,
@@ -103,7 +106,8 @@ impl AllEnds {
         Self(all)
     }
 
-    /// Returns the objects whose possible output in these partitions is all before the limits.
+    /// Returns the set of objects whose positions can only have produced output below `limits` in these
+    /// partitions.
     pub(super) fn cover(&self, limits: &Offsets) -> Cover<'_> {
         let mut by_proof = BTreeMap::new();
         for (id, limit) in limits {

@@ -1,7 +1,7 @@
-//! The first positions in the history of a restored cluster.
+//! Seeds the position history of a restored cluster.
 //!
-//! The cluster may be lost again before its new records reach the bucket. Without these objects, no position
-//! would be covered then, and all groups would go back to the log starts.
+//! The cluster may be lost again before its new records reach the bucket. Without these initial objects, no
+//! position would be covered in that case, and all groups would be rewound to the log start offsets.
 
 use bytes::Bytes;
 use ottla_metadata::Image;

@@ -22,19 +22,20 @@ const PARALLEL_READS: usize = 16;
 /// The objects of one backup.
 pub(crate) struct Stored<'a> {
     pub(crate) bucket: &'a Bucket,
-    /// The common beginning of the objects' names.
+    /// The common prefix of the object names.
     pub(crate) dir: String,
     pub(crate) names: &'a [Name],
 }
 
-/// One sentence for each damaged object.
+/// An error message for each corrupt object.
 type Damaged = BTreeMap<Name, String>;
 
 impl Stored<'_> {
-    /// Returns the positions for these logs. Other objects of the history replace a damaged one. Groups
-    /// without any intact object are `damage`.
+    /// Returns the positions for these logs. A corrupt object is skipped in favor of other objects in the
+    /// history, and is only added to `damage` if its partition of `__consumer_offsets` has no intact object
+    /// at all.
     ///
-    /// Fails if the bucket fails, or if the operator must make a choice.
+    /// Fails if object storage fails, or if the operator must choose with `--offsets`.
     pub(crate) async fn positions(
         &self,
         image: &Image,
@@ -112,7 +113,7 @@ impl Stored<'_> {
                     .and_then(|entries| decode(&entries).ok_or_else(|| "an entry is malformed".into()))
                 {
                     Ok(contents) => intact.push((*name, contents)),
-                    Err(why) => _ = damaged.insert(*name, format!("{}{name} is damaged: {why}", self.dir)),
+                    Err(why) => _ = damaged.insert(*name, format!("{}{name} is corrupt: {why}", self.dir)),
                 }
             }
         }
@@ -124,7 +125,8 @@ impl Stored<'_> {
         names.into_iter().rev().collect()
     }
 
-    /// Returns the entries of an object, or its damage. `None` if a running cluster has thinned it out.
+    /// Returns the entries of an object, or an inner error if it is corrupt. Returns `None` if a running
+    /// cluster has pruned it from the history since the listing.
     async fn get(&self, name: Name) -> Result<Option<Result<Vec<Bytes>, String>>, String> {
         let path = format!("{}{name}", self.dir);
         match self.bucket.get(&path, MAX_OBJECT_BYTES).await {

@@ -1,4 +1,4 @@
-//! The records that give restored positions to the coordinators.
+//! Builds the internal topic records from which the coordinators load the restored positions.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ const SHARE_EPOCH: i32 = 1;
 type Placed = (TopicPartitionId, Bytes, Option<Bytes>);
 
 impl Positions {
-    /// Returns the records of `__consumer_offsets` and `__share_group_state`. The retention of offsets begins
-    /// again at `now`, so that no offset expires before its group is back.
+    /// Returns the records of `__consumer_offsets` and `__share_group_state`. Offset retention restarts at
+    /// `now`, so that no offset expires before its group has reconnected.
     pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Vec<Placed>, RecordError> {
         let mut placed = Vec::new();
         let mut place = |topic: &str, coordinator_key: &str, (key, value)| {
@@ -47,7 +47,8 @@ impl Positions {
     }
 }
 
-/// Returns an empty share group that knows its partitions. Otherwise a join would replace their state.
+/// Returns the records of an empty share group whose partitions are marked as initialized. Otherwise the
+/// first member to join would overwrite their state.
 fn share_group(id: &Arc<str>, group: &Group, image: &Image) -> Vec<Record> {
     let mut partitions = StatePartitions::default();
     for partition in group.positions.keys() {

@@ -1,7 +1,7 @@
-//! The positions of groups at one time, and their entries in an object.
+//! A snapshot of the positions of groups, and its encoding as the entries of a backup object.
 //!
-//! A position has two entries: key and value of Kafka's record for a committed offset. The positions of share
-//! groups have the same form, and follow an empty entry.
+//! Each position takes two entries: the key and the value of Kafka's offset commit record. The positions of
+//! share groups use the same format, and come after an empty entry that serves as a separator.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,7 +32,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// Returns a position that is from no commit.
+    /// Returns a position without the leader epoch and metadata of a commit.
     pub(super) fn at(offset: Offset) -> Self {
         Self { offset, leader_epoch: -1, metadata: Arc::default() }
     }
@@ -50,7 +50,7 @@ impl Group {
                 metadata: position.metadata.clone(),
                 commit_timestamp_ms: now.0,
                 expire_timestamp_ms: None,
-                // Otherwise a restored mirror would never replace the offset.
+                // Without this flag, a restored mirror would never update the offset.
                 is_copied: ottla_config::mirror::is_copy(image.topic_config(&topic.name)),
                 topic_id: id.topic,
             };
@@ -61,7 +61,7 @@ impl Group {
     }
 }
 
-/// Returns the entries, which have no times. Leaves out topics that the image lacks.
+/// Returns the entries, with all commit timestamps set to 0. Leaves out topics that are not in the image.
 pub(super) fn encode(snapshot: &Snapshot, image: &Image) -> Result<Vec<Bytes>, String> {
     let mut entries = Vec::new();
     let mut of_share_groups = Vec::new();

@@ -1,4 +1,4 @@
-//! The texts that tell an operator where consumers continue.
+//! The messages that tell an operator where consumers will resume.
 
 use super::{OffsetChoice, Positions};
 

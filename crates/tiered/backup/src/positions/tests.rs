@@ -1,4 +1,4 @@
-//! Tests of the choice among positions. The group `app` reads the first topic.
+//! Tests of how a restore chooses positions. The group `app` reads the first topic.
 
 use ottla_metadata::Image;
 use ottla_tiered_core::backup::object::{Name, Part};

@@ -27,14 +27,15 @@ pub(super) struct Backup {
     pub(super) cluster_id: String,
     pub(super) image: Image,
     pub(super) settings: Settings,
-    /// The guards of each broker that had data.
+    /// The guards (the settings that protect data, such as the authorizer) of each broker that had data.
     pub(super) guards: Vec<Values>,
     /// All objects of the backup, sorted.
     pub(super) names: Vec<Name>,
     pub(super) starts: Starts,
-    /// The object with the metadata. `None` if the descriptions of topics stand in for it.
+    /// The object that the metadata came from. `None` if the metadata was rebuilt from the topic
+    /// descriptions.
     pub(super) source: Option<Name>,
-    /// Wall clock up to which the metadata is known to have all changes.
+    /// Wall-clock time up to which the metadata is known to contain all changes.
     pub(super) valid_until: Millis,
     /// The owners of the bucket whose segments are restored.
     pub(super) history: History,
@@ -42,13 +43,14 @@ pub(super) struct Backup {
     pub(super) ceilings: BTreeSet<Ceiling>,
     /// The incarnations whose topics are restored, newest first.
     pub(super) lives: Vec<TopicId>,
-    /// A sentence for each damaged object whose contents are lost.
+    /// A message for each corrupt object whose contents are lost.
     pub(super) damage: Vec<String>,
 }
 
 impl Backup {
-    /// Reads the newest backup in the history of `from`, or else of the bucket's owner. Without one, makes a
-    /// cluster from the descriptions, with this number of partitions for its catalog.
+    /// Reads the newest backup in the history of the incarnation `from`, which defaults to the bucket's
+    /// owner. If there is none, rebuilds the metadata from the topic descriptions, with `catalog_partitions`
+    /// partitions for `__remote_log_metadata`.
     pub(super) async fn read(
         bucket: &Bucket,
         from: Option<TopicId>,
@@ -95,7 +97,8 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Returns the newest intact metadata. Adds to `damage` unless one of the two newest objects is intact.
+    /// Returns the newest intact metadata. Adds to `damage` unless one of the two copies of the newest
+    /// metadata is intact.
     async fn read_metadata(
         bucket: &Bucket,
         incarnation: TopicId,
@@ -113,7 +116,7 @@ impl Backup {
                     }
                     return Ok(Some(Self { names, source: Some(name), valid_until: name.at, ..backup }));
                 }
-                Err(why) => problems.push(format!("{path} is damaged: {why}")),
+                Err(why) => problems.push(format!("{path} is corrupt: {why}")),
             }
         }
         damage.append(&mut problems);
@@ -141,7 +144,8 @@ impl Backup {
         })
     }
 
-    /// Reads the log starts, and the times at which brokers have found the metadata unchanged.
+    /// Reads the log start offsets, and the times at which brokers last confirmed that the metadata was
+    /// unchanged.
     async fn read_parts_of_brokers(&mut self, bucket: &Bucket) -> Result<(), String> {
         let mut done = BTreeSet::new();
         for name in self.names.clone().into_iter().rev() {
@@ -151,9 +155,9 @@ impl Backup {
             let (path, entries) = get(bucket, self.incarnation, name).await?;
             match entries.and_then(|entries| self.add(name, &entries)) {
                 Ok(()) => _ = done.insert(name.part),
-                // Only a time in the summary depends on it.
+                // This object only affects a timestamp in the summary.
                 Err(_) if matches!(name.part, Part::Valid(_)) => {}
-                Err(why) => self.damage.push(format!("{path} is damaged: {why}. Deleted records may return")),
+                Err(why) => self.damage.push(format!("{path} is corrupt: {why}. Deleted records may return")),
             }
         }
         Ok(())
@@ -171,7 +175,7 @@ impl Backup {
             let (path, entries) = get(bucket, self.incarnation, *name).await?;
             match entries.ok().and_then(|entries| Settings::decode(entries.first()?)) {
                 Some(settings) => self.guards.push(settings.guards),
-                None => self.damage.push(format!("{path} is damaged, so its settings are not compared")),
+                None => self.damage.push(format!("{path} is corrupt, so its settings are not compared")),
             }
         }
         Ok(())
@@ -188,8 +192,9 @@ impl Backup {
         Ok(())
     }
 
-    /// True if one of the two was restored from the other, or both from a third. Only a restore keeps topic
-    /// ids. An operator may give the same cluster id to an empty cluster.
+    /// True if one of the two was restored from the other, or both from a third. The cluster id is not enough
+    /// to tell, because an operator may give the same id to an empty cluster. Only a restore preserves topic
+    /// ids.
     fn is_related_to(&self, other: &Self) -> bool {
         self.cluster_id == other.cluster_id
             && self.image.topics.iter().any(|topic| other.image.topic_by_id(topic.id).is_some())
@@ -212,7 +217,8 @@ fn incarnations<'a>(prefix: &str, paths: impl Iterator<Item = &'a str>) -> BTree
     incarnations
 }
 
-/// Returns the objects with metadata in the order of preference, each with true if it is its part's newest.
+/// Returns the metadata objects in order of preference, each with a flag that tells whether it is the newest
+/// of its part.
 pub(super) fn metadata_candidates(names: &[Name]) -> Vec<(Name, bool)> {
     let is_newest = |name: &Name| names.iter().all(|other| other.part != name.part || other <= name);
     let metadata = names.iter().filter(|name| name.part.is_metadata());
@@ -221,7 +227,8 @@ pub(super) fn metadata_candidates(names: &[Name]) -> Vec<(Name, bool)> {
     candidates
 }
 
-/// Returns the backup of the bucket's owner if all others are of the same cluster, or else the only backup.
+/// Returns the backup of the bucket's owner if all others belong to the same cluster, or the only backup if
+/// the owner has none. Fails with a list of the backups if the operator must choose.
 pub(super) fn choose(of_owner: Option<Backup>, mut others: Vec<Backup>) -> Result<Option<Backup>, String> {
     match &of_owner {
         Some(own) if others.iter().all(|other| other.is_related_to(own)) => return Ok(of_owner),
@@ -247,8 +254,8 @@ fn no_backup(bucket: &Bucket, damage: &[String]) -> String {
     }
 }
 
-/// Returns the whole name of an object, and its entries or its damage. Fails if the bucket fails, or the
-/// format is newer.
+/// Returns the full name of an object, with its entries or with an inner error if it is corrupt or missing.
+/// Fails if object storage fails or the format is newer.
 async fn get(
     bucket: &Bucket,
     incarnation: TopicId,

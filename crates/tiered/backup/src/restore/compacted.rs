@@ -11,7 +11,8 @@ use super::Plan;
 use crate::logs::{Logs, is_backed_up};
 
 impl Plan {
-    /// Verifies the backups of the compacted topics, and names the backups of other topics.
+    /// Verifies the backups of the compacted topics, and reports the backups of any other topics as not
+    /// restored.
     pub(super) async fn read_compacted(&mut self, bucket: &Bucket) -> Result<(), String> {
         let prefix = bucket.prefix();
         let all = self.backup.image.topics.iter().map(|topic| &**topic);

@@ -1,4 +1,4 @@
-//! Compares the settings of a further node with those of the restored cluster that it joins.
+//! Checks that a node that joins a restored cluster does not have weaker security settings than that cluster.
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
@@ -9,11 +9,11 @@ use ottla_tiered_manager::guards;
 
 use super::{backup::Backup, notes::noted_guards, topics::Described};
 
-/// Returns a sentence for each way in which a new node of this cluster guards the data less than the newest
-/// backup says. Returns `None`, and makes no request, unless the cluster was restored.
+/// Returns a message for each way in which a new node of this cluster protects the data less than the brokers
+/// in the newest backup did. Returns `None` without accessing the bucket if the cluster was not restored.
 ///
 /// # Errors
-/// A text with the remedy, if the bucket fails or has no intact backup.
+/// A message with the remedy, if the bucket fails or has no intact backup.
 pub fn risks_of_joining<'a>(
     bucket: &'a Bucket,
     claims: &'a Claims,
@@ -34,8 +34,9 @@ pub fn risks_of_joining<'a>(
     })
 }
 
-/// Returns a sentence for each way in which a node guards the data less than the first node at the restore.
-/// It needs only the restored cluster's metadata, and reads the trust stores' files.
+/// Returns a message for each way in which a node protects the data less than the first node did at the time
+/// of the restore. It needs only the restored cluster's metadata and not the bucket, but it reads the
+/// truststore files.
 #[must_use]
 pub fn risks_of_starting(image: &Image, config: &BrokerConfig) -> Vec<String> {
     let config = config.start_with(image.configs.broker_default(), image.configs.broker(config.node_id));

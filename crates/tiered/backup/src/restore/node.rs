@@ -23,8 +23,8 @@ use uuid::Uuid;
 use super::{Plan, Progress, is_left_out};
 use crate::contents::{lasting_records, producer_ids};
 
-/// Broker epoch of the node in the restored metadata. Close the log dirs with it: the controller then knows
-/// that they have all records.
+/// Broker epoch of the node in the restored metadata. The log directories must be closed with this epoch, so
+/// that the controller sees a clean shutdown and knows that they have all records.
 pub const BROKER_EPOCH: i64 = 1;
 
 /// Number of leader epochs that are skipped. Clients may have seen later epochs than the bucket has.
@@ -37,7 +37,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Key and value of a record.
 type Entry = (Option<Bytes>, Option<Bytes>);
 
-/// The place of the new cluster.
+/// The nodes and log directories that the cluster is restored to.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// Node id of the first node.
@@ -48,7 +48,7 @@ pub struct Target {
     pub dirs: Vec<Uuid>,
     /// A random id for `__remote_log_metadata`. It names the new cluster's backup.
     pub incarnation: TopicId,
-    /// Wall clock of the restore.
+    /// Wall-clock time of the restore.
     pub now: Millis,
 }
 
@@ -59,7 +59,7 @@ struct Placed<'a> {
     old: TopicPartitionId,
     /// The topic's id in the new cluster.
     topic_id: TopicId,
-    /// The position among all partitions, which spreads the partitions over log dirs and brokers.
+    /// The index among all partitions, which is used to spread them over log directories and brokers.
     number: usize,
     leader_epoch: LeaderEpoch,
 }
@@ -76,13 +76,13 @@ impl Target {
     }
 
     /// Returns as many replicas as the partition had, if there are enough brokers. The first node is always
-    /// among them. Preferred leaders take turns, so that leadership spreads later.
+    /// among them. The preferred leader rotates, so that leadership spreads over the brokers later.
     fn replicas_of(&self, partition: &Placed<'_>) -> Vec<NodeId> {
         let old = partition.topic.partition(partition.old.partition).or(partition.topic.partition(0));
         let more = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
         let others = (0..more).map(|step| self.others[(partition.number + step) % self.others.len()]);
         let mut replicas: Vec<NodeId> = std::iter::once(self.node).chain(others).collect();
-        // The division keeps the turns independent of the choice above.
+        // The division makes the rotation independent of which brokers were chosen above.
         replicas.rotate_left(partition.number / self.others.len().max(1) % (more + 1));
         replicas
     }
@@ -128,8 +128,8 @@ impl Plan {
             .collect()
     }
 
-    /// Returns the id after all known producers. The segments may be from a cluster that an earlier restore
-    /// has made from the same backup.
+    /// Returns the next id above all known producer ids. The segments are checked too, because they may come
+    /// from a cluster that was restored earlier from the same backup.
     fn next_producer_id(&self) -> i64 {
         let ids = self.chains.values().flat_map(|chain| chain.head.producers.iter()).map(|(id, _)| id);
         // Clients can write with any producer id. An id near the limit must not use up the remaining ids.
@@ -157,11 +157,11 @@ impl Plan {
         }
     }
 
-    /// Creates and closes the logs in the target's log dirs, which are empty. The broker creates the logs
-    /// without contents itself. The steps of `progress` are partitions.
+    /// Creates and closes the logs in the target's log directories, which must be empty. Logs without
+    /// contents are left for the broker to create. The steps of `progress` are partitions.
     ///
     /// # Errors
-    /// A text with the path, if a disk fails or is full.
+    /// A message with the path, if a disk fails or is full.
     ///
     /// # Panics
     /// If `dirs` lacks a log dir of the target.
@@ -172,7 +172,8 @@ impl Plan {
             let head =
                 self.chains.get(&partition.old).map(|chain| &chain.head).filter(|head| head.local_start > 0);
             let batches = match head {
-                // A copy gets the true markers from its source, or aborts at its switch.
+                // A mirror topic gets the real markers from its source, or aborts its open transactions at
+                // cutover.
                 Some(_) if mirror::is_copy(self.image().topic_config(&partition.topic.name)) => Vec::new(),
                 Some(head) => abort_markers(head, target.now),
                 None if &*partition.topic.name == REMOTE_METADATA_TOPIC => {
@@ -194,7 +195,7 @@ impl Plan {
     /// Downloads the compacted topics into the target's log dirs. The steps of `progress` are partitions.
     ///
     /// # Errors
-    /// A text with the path, if the store or a disk fails.
+    /// A message with the path, if object storage or a disk fails.
     ///
     /// # Panics
     /// If `dirs` lacks a log dir of the target.
@@ -223,7 +224,7 @@ impl Plan {
             let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.incarnation } else { topic.id };
             for partition in 0..self.partition_count(topic) {
                 let old = TopicPartitionId { topic: topic.id, partition };
-                // Clients choose the epochs of their commits, so those may be near the limit.
+                // Clients can commit any leader epoch, so it is capped to keep it far from overflowing.
                 let leader_epoch = self.newest_epoch(old).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
                 placed.push(Placed { topic, old, topic_id, number: placed.len(), leader_epoch });
             }
@@ -247,7 +248,7 @@ impl Plan {
         batches(&entries, now)
     }
 
-    /// Returns the records of the coordinators, by the ids in the backup.
+    /// Returns the records for the coordinators' internal topics, keyed by the partition ids in the backup.
     fn internal_records(&self, now: Millis) -> Result<HashMap<TopicPartitionId, Vec<Entry>>, String> {
         let mut records: HashMap<TopicPartitionId, Vec<Entry>> = HashMap::new();
         for (id, key, value) in self.positions.records(self.image(), now).map_err(|error| error.0)? {
@@ -257,8 +258,8 @@ impl Plan {
     }
 }
 
-/// Returns markers for the transactions that are open at the end of the restored records. No coordinator
-/// knows them any more, so they would block consumers with `read_committed` for ever.
+/// Returns abort markers for the transactions that are open at the end of the restored records. No
+/// coordinator knows these transactions anymore, so they would block `read_committed` consumers forever.
 fn abort_markers(head: &RemoteHead, now: Millis) -> Vec<Bytes> {
     let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
     let open = head.producers.iter().filter(|(_, producer)| producer.transaction_start().is_some());
@@ -291,7 +292,8 @@ fn write_log(
         let batch = Batch::parse(batch, 0).expect("the batch was just built");
         log.append(&[batch.stamp(log.log_end(), placed.leader_epoch)])?;
     }
-    // Below min.insync.replicas, a leader does not move the high watermark itself.
+    // Set the high watermark here, because a leader does not advance it while the ISR is below
+    // `min.insync.replicas`.
     log.set_high_watermark(log.log_end());
     log.close()
 }

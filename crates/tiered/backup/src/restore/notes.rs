@@ -1,4 +1,5 @@
-//! The notes that a restore leaves in the new cluster's metadata. Nodes read them without the bucket.
+//! The state that a restore writes to the new cluster's metadata, where nodes can read it without the bucket:
+//! the guards, the time of the restore, and the schema ids to skip.
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
@@ -22,12 +23,13 @@ use crate::ceilings::{
     ceiling::{Ceiling, notes_after_restore},
 };
 
-/// Maximum number of characters in a piece of the guards. Further ones go to the next, because a record's
-/// text has 32 kB, and an escaped character can take six bytes.
+/// Maximum number of characters in one chunk of the guards' JSON. A string in a metadata record is limited to
+/// 32 kB, and an escaped character can take six bytes.
 const PIECE_CHARS: usize = 5000;
 
 impl Plan {
-    /// Returns the notes. The time is the last one, so an image with the time has all of them.
+    /// Returns the state records. The time of the restore comes last, so an image that has it has all the
+    /// others too.
     pub(super) fn notes(&self, now: Millis) -> Vec<MetadataRecord> {
         // Backups have no local state, so none of these keys has a value yet.
         let unset = Overrides::new();
@@ -39,10 +41,11 @@ impl Plan {
         writes.iter().map(record).collect()
     }
 
-    /// Stores the ceilings of the new cluster's schema ids. So another restore of the same backup skips more.
+    /// Stores the ceilings of the new cluster's schema ids, so that another restore of the same backup skips
+    /// past them.
     ///
     /// # Errors
-    /// A text with the remedy, if the bucket fails.
+    /// A message with the remedy, if the bucket fails.
     pub fn store_ceilings<'a>(&'a self, bucket: &'a Bucket) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let needed = Ceiling::all_of(self.image().configs.broker_default())?;
@@ -50,7 +53,8 @@ impl Plan {
         })
     }
 
-    /// Changes the notes of the schema registry so that it skips ids, if there is any sign of a registry.
+    /// Raises the schema registry's id reservations so that it skips ids, if there is any sign that a
+    /// registry was in use.
     pub(super) fn skip_schema_ids(&mut self) -> Result<(), Unreadable> {
         let defaults = self.image().configs.broker_default().clone();
         let has_registry = !Ceiling::all_of(&defaults)?.is_empty()
@@ -65,7 +69,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the wall clock at which the restored positions of absent groups expire.
+    /// Returns the wall-clock time at which the restored positions of groups that never reconnect expire.
     pub(super) fn positions_expire(&self, now: Millis) -> Millis {
         now.plus(self.config.layers.number("offsets.retention.minutes") * 60_000)
     }
@@ -77,7 +81,8 @@ fn guard_notes(guards: &Values) -> Vec<Write> {
     pieces.flat_map(|(number, piece)| GUARDS.at(number).write(&Overrides::new(), Some(&piece))).collect()
 }
 
-/// Returns the guards of a restored cluster's first node. `None` if an operator has removed their notes.
+/// Returns the guards of a restored cluster's first node, or `None` if an operator has removed them from the
+/// metadata.
 pub(super) fn noted_guards(defaults: &Overrides) -> Result<Option<Values>, Unreadable> {
     let pieces = (0..).map_while(|number| GUARDS.at(number).get(defaults).transpose());
     Ok(serde_json::from_str(&pieces.collect::<Result<String, _>>()?).ok())

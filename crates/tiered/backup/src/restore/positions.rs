@@ -9,7 +9,7 @@ use super::{Options, Plan, Target, partitions_of};
 use crate::positions::{Restored, RestoredLogs, Stored};
 
 impl Plan {
-    /// Chooses the positions. The plan must have its tiered and compacted logs.
+    /// Chooses the positions. The tiered and compacted logs must already have been read into the plan.
     pub(super) async fn choose_positions(
         &mut self,
         bucket: &Bucket,
@@ -32,7 +32,7 @@ impl Plan {
     /// broker adds the metadata.
     ///
     /// # Errors
-    /// A text with the remedy, if the bucket fails.
+    /// A message with the remedy, if the bucket fails.
     pub fn store_positions<'a>(
         &'a self,
         bucket: &'a Bucket,

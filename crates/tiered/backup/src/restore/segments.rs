@@ -14,7 +14,8 @@ use super::{
     topics::{Described, set_config},
 };
 
-/// Maximum number of partitions that a topic has gained since the backup. A directory beyond them is damage.
+/// Maximum number of partitions that a topic may have gained since the backup. A directory with a higher
+/// partition index counts as corruption.
 const MAX_NEW_PARTITIONS: i32 = 10_000;
 /// Number of partitions that are scanned at a time. Others wait.
 const PARALLEL_PARTITIONS: usize = 8;
@@ -27,7 +28,7 @@ struct Wanted {
     id: TopicPartitionId,
     /// The log start and the local start in the backup.
     remote: Range<Offset>,
-    /// True if tiering was switched off, with the consent to delete the segments.
+    /// True if tiering was disabled with the option to delete the remote segments.
     is_dropped: bool,
 }
 
@@ -116,7 +117,7 @@ impl Plan {
         for (count, why) in [
             (foreign, "that another cluster has written"),
             (replaced, "with records that a later leader has replaced"),
-            (deleted.len(), "that are deleted. A drill reads them with --with-deleted"),
+            (deleted.len(), "that are deleted. A restore test can read them with --with-deleted"),
         ] {
             if count > 0 {
                 self.left_out.push(format!("{count} segments of {name} {why}"));
@@ -128,8 +129,8 @@ impl Plan {
         self.given_up.extend(given_up);
     }
 
-    /// Turns tiering on for a topic that has remote records. Metadata that lacks the switch is no order to
-    /// give them up.
+    /// Enables tiering for a topic that has remote records although its restored config does not enable it. A
+    /// missing setting is not taken as permission to discard those records.
     fn settle_untiered(&mut self, topic: &Topic) {
         let has_records = self.chains.range(partitions_of(topic.id)).any(|(_, chain)| chain.bytes > 0);
         if has_records && !self.config_of(topic).cleanup_compact {
@@ -137,7 +138,7 @@ impl Plan {
             return;
         }
         if has_records {
-            self.left_out.push(format!("remote segments of {}, which is compacted by now", topic.name));
+            self.left_out.push(format!("remote segments of {}, which is now compacted", topic.name));
         }
         self.chains.retain(|id, _| id.topic != topic.id);
     }
@@ -165,7 +166,8 @@ impl Wanted {
         for restored in &chain.segments {
             lost.remove(&restored.id);
         }
-        // A damaged segment before the end can still be put back. New records take the offsets of later ones.
+        // A corrupt segment before the restored end can still be replaced with an intact copy. Later ones are
+        // discarded, because new records will reuse their offsets.
         let damaged = found.damaged.iter().map(|(objects, _)| objects);
         lost.extend(damaged.filter(|one| one.base >= chain.head.local_start).map(|one| one.id));
         let lost = listed.iter().filter(|one| lost.contains(&one.id));
@@ -180,7 +182,8 @@ impl Wanted {
     }
 }
 
-/// Returns the summary's line for a directory that no restored topic has. `None` unless it is a topic's.
+/// Returns the summary's line for a directory that belongs to no restored topic, or `None` if it is not a
+/// topic directory.
 fn left_out_topic(directory: &str, deleted: &BTreeSet<TopicId>) -> Option<String> {
     let (name, id) = directory.split_at_checked(directory.len().checked_sub(ID_LENGTH)?)?;
     let name = name.strip_suffix('-')?;

@@ -10,7 +10,7 @@ use ottla_types::{Millis, Offset};
 use super::{Plan, partitions_of};
 
 impl Plan {
-    /// Returns a sentence for each way in which the new cluster guards its data less than the lost one.
+    /// Returns a message for each way in which the new cluster protects its data less than the lost one did.
     #[must_use]
     pub fn risks(&self) -> Vec<String> {
         let mut risks = guards::weakened(&self.backup.guards, &self.config);
@@ -24,7 +24,7 @@ impl Plan {
         risks
     }
 
-    /// Returns the limits of a topic in the new cluster.
+    /// Returns the retention limits of a topic in the new cluster.
     pub(super) fn retention_of(&self, topic: &Topic) -> RetentionLimits {
         let config = self.config_of(topic);
         let limits = RetentionLimits { ms: config.retention_ms, bytes: config.retention_bytes };

@@ -1,4 +1,4 @@
-//! The text that tells an operator which data a restore brings back, and which not.
+//! The summary that tells an operator which data is restored and which is not.
 
 use std::collections::BTreeSet;
 
@@ -73,7 +73,7 @@ impl Plan {
     }
 
     fn expiry_lines(&self, tiered: &[&Topic], now: Millis) -> Vec<String> {
-        let mut lines = vec!["Expires at the start:".to_owned()];
+        let mut lines = vec!["Expires after startup:".to_owned()];
         for topic in tiered {
             let limits = self.retention_of(topic);
             let by = format!("retention.ms={}, retention.bytes={}", limits.ms, limits.bytes);
@@ -92,7 +92,7 @@ impl Plan {
         let seconds = self.config.remote.delete_grace_ms / 1000;
         if seconds > 0 {
             lines.push(format!(
-                "  retention of restored records first waits {seconds} s. Start all consumers in that time"
+                "  retention of restored records is delayed by {seconds} s. Start all consumers in that time"
             ));
         }
         lines
@@ -140,7 +140,7 @@ impl Plan {
         losses.push(
             "open transactions, delivery counts, delegation tokens, passwords, per-broker configs".into(),
         );
-        losses.extend(self.damage.iter().map(|damage| format!("DAMAGE: {damage}")));
+        losses.extend(self.damage.iter().map(|damage| format!("CORRUPT OR MISSING: {damage}")));
         losses
     }
 }

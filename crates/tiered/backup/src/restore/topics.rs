@@ -1,6 +1,7 @@
 //! Decides which topics the new cluster has, and with which settings.
 //!
-//! The backup and the descriptions of tiered topics are from different moments. The newer one counts.
+//! The bucket has two sources for a topic, which were written at different times: the metadata backup, and
+//! the topic's own description. The newer one wins.
 
 use std::{
     cmp::Reverse,
@@ -25,15 +26,15 @@ use ottla_types::{LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, TopicId};
 
 use super::{PARALLEL_READS, Plan};
 
-/// The facts that the bucket has about single topics.
+/// The topic descriptions and deletion notices in the bucket.
 #[derive(Debug, Default)]
 pub(super) struct Described {
     pub(super) intact: Vec<Description>,
-    /// A sentence for each damaged description.
+    /// An error message for each corrupt description.
     pub(super) damaged: BTreeMap<TopicId, String>,
     /// The topics with a notice of their deletion.
     pub(super) deleted: BTreeSet<TopicId>,
-    /// The leader epochs with which deleted topics were brought back. The backup may be older.
+    /// The leader epochs with which topics were undeleted. The metadata backup may predate them.
     pub(super) epochs: BTreeMap<TopicId, LeaderEpoch>,
 }
 
@@ -61,23 +62,25 @@ impl Described {
     }
 }
 
-/// A moment in the metadata of a history. Later moments are greater.
+/// A position in the metadata that can be compared across incarnations. Later positions are greater.
 pub(super) type Moment = (Reverse<usize>, Offset);
 
-/// Returns a moment, or `None` if the incarnation is not among the `lives`, which begin with the newest.
+/// Returns the position of a metadata offset, or `None` if the incarnation is not in `lives`, which is
+/// ordered newest first.
 pub(super) fn moment(lives: &[TopicId], incarnation: TopicId, offset: Offset) -> Option<Moment> {
     lives.iter().position(|life| *life == incarnation).map(|age| (Reverse(age), offset))
 }
 
 impl Plan {
-    /// Brings the backup's topics up to date, and keeps their effective settings.
+    /// Updates the backup's topics from newer descriptions and deletion notices, and preserves their
+    /// effective configs.
     pub(super) fn merge_topics(&mut self, described: &Described, with_deleted: bool) {
         let Described { intact, damaged, deleted, .. } = described;
         let lives = self.backup.lives.clone();
         let backup_at = moment(&lives, self.backup.incarnation, self.image().position.offset);
         let at = |one: &Description| moment(&lives, one.incarnation, one.metadata_offset);
         let mut own: Vec<&Description> = intact.iter().filter(|one| at(one).is_some()).collect();
-        // The first one to get a name keeps it.
+        // Sort by priority, because the first description that claims a topic name keeps it.
         own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
         let mut newer: BTreeMap<TopicId, &Description> = BTreeMap::new();
         for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
@@ -106,7 +109,7 @@ impl Plan {
         self.keep_settings(&newer);
     }
 
-    /// Sets each inherited value on its topic, if this node has another default.
+    /// Turns each default that a topic inherited into a topic override, if this node has a different default.
     fn keep_settings(&mut self, described: &BTreeMap<TopicId, &Description>) {
         let changed =
             |inherited: &Values| kept::topic_configs(&Values::new(), inherited, &self.config.layers);
@@ -124,7 +127,7 @@ impl Plan {
     }
 }
 
-/// Returns the metadata of a cluster that has described a topic, but was lost before its first backup.
+/// Builds the metadata of a cluster that stored a topic description, but was lost before its first backup.
 pub(super) fn first_image(newest: &Description, catalog_partitions: i32) -> Image {
     let mut image = Image::new();
     for (name, level) in &newest.features {
@@ -167,7 +170,7 @@ fn put_topic(image: &mut Image, topic: &Description) {
         let record = PartitionRecord {
             topic_id: topic.id.0,
             partition_id,
-            // The restore uses only their number.
+            // The restore only uses the number of replicas.
             replicas: (0..i32::from(topic.replicas)).collect(),
             leader_epoch: topic.leader_epoch,
             ..Default::default()
@@ -180,7 +183,8 @@ fn put_topic(image: &mut Image, topic: &Description) {
     for (key, value) in &topic.own {
         set_config(image, &topic.name, key, Some(value));
     }
-    // Without its mirror, no command could make a copy writable. Unreadable state stays for a newer version.
+    // If the mirror is not in the metadata, no command could make its mirror topic writable, so the topic is
+    // released here. Unreadable state is kept for a newer version.
     let configs = image.topic_config(&topic.name);
     if let Ok(Some(copy)) = TOPIC.get(configs)
         && !MIRRORS.at(copy.name).is_set(image.configs.broker_default())

@@ -1,4 +1,5 @@
-//! Stores changes that cannot wait for the next round: first commits, ACLs and users.
+//! Backs up the changes that cannot wait for the next round: a group's first commit in a topic, and changes
+//! of ACLs and users. Clients wait for these writes.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -11,16 +12,16 @@ use tracing::debug;
 use super::{BackupParts, Memory, RETRY, Round, led};
 use crate::{access::admits_the_same, health::Outcome};
 
-/// Shortest time between two early writes. Changes within it share the next one.
+/// Minimum time between two early writes. Changes within it are batched into the next write.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Number of changes between two rounds that are stored at once. Further ones get [`LONG_PAUSE`].
+/// Number of changes between two rounds that are stored immediately. Further ones wait for [`LONG_PAUSE`].
 const PROMPT_CHANGES: usize = 100;
 /// Time between two early writes during a flood of changes. No commit waits for those writes.
 const LONG_PAUSE: Duration = Duration::from_secs(20);
 
-/// The metadata whose changes are stored at once.
+/// The metadata whose changes are backed up immediately.
 pub(super) struct Urgent {
-    /// An older state may grant access that was taken away.
+    /// ACLs and users, because an older state may grant access that has been revoked.
     security: Arc<Security>,
     /// True for each internal topic that exists. A restore needs these topics for the positions.
     has_topics: [bool; 3],
@@ -51,8 +52,8 @@ impl Urgent {
     }
 }
 
-/// Stores urgent changes until the next round is due, at the latest after `pause`. `seen` is from before
-/// the last round.
+/// Stores urgent changes until the next round is due, which is after `pause` at the latest. `seen` must have
+/// been taken before the last round.
 pub(super) async fn store_until_round(
     parts: &BackupParts,
     memory: &mut Memory,
@@ -71,7 +72,7 @@ pub(super) async fn store_until_round(
             _ = images.until(|image| seen.differs_from(image)) => {}
         }
         if !memory.has_metadata {
-            // Only a whole round may make a new backup visible.
+            // Only a full round may write the first metadata, which makes a new backup visible to a restore.
             return sleep(PAUSE.min(pause)).await;
         }
         let waiting = first_commits.take();
@@ -82,7 +83,7 @@ pub(super) async fn store_until_round(
         changes += waiting.shards.len() + usize::from(has_changed);
         let is_flood = changes >= PROMPT_CHANGES;
         first_commits.set_prompt(!is_flood && stored == Some(Ok(())));
-        if let Err(why) = stored.unwrap_or_else(|| Err("this broker has no session".to_owned())) {
+        if let Err(why) = stored.unwrap_or_else(|| Err("this broker has no controller session".to_owned())) {
             debug!("An urgent change waits for the next round of the backup: {why}");
             next_round = next_round.min(Instant::now() + RETRY);
         }

@@ -1,4 +1,4 @@
-//! Stores the objects of a round, and reads them back.
+//! Stores the objects of a round, verifies them by reading them back, and deletes their old generations.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -15,11 +15,12 @@ use super::{MANY_ENTRIES, Memory, Round};
 
 /// Number of rounds for which an unchanged object is trusted. Then it is read back.
 const READ_BACK_ROUNDS: u64 = 10;
-/// Maximum size in bytes that an async worker checks. With more, another thread takes its tasks.
+/// Maximum size in bytes of an object that is verified without `block_in_place`.
 const MANY_BYTES: usize = 64 << 10;
 
 impl Round<'_> {
-    /// Writes a part, unless the bucket has the same entries intact. Returns its name and their hash.
+    /// Writes a part, unless the bucket already has an intact object with the same entries. Returns the
+    /// object's name and the hash of the entries.
     pub(super) async fn store(
         &self,
         part: Part,
@@ -37,7 +38,8 @@ impl Round<'_> {
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
     ) -> Result<(Name, u64), String> {
-        // The first entry of the metadata has an offset, which also grows with changes that no backup needs.
+        // Skip the first entry of the metadata, because its offset also grows with changes that are not
+        // backed up.
         let compared = &entries[usize::from(part.is_metadata())..];
         let mut hasher = DefaultHasher::new();
         block_in_place_if(entries.len() > MANY_ENTRIES, || compared.hash(&mut hasher));
@@ -53,7 +55,7 @@ impl Round<'_> {
         let name = self.put(part, epoch, &entries).await?;
         match self.read(name).await? {
             Some(_) => Ok((name, hash)),
-            None => Err(format!("the store does not return {} as it was written", self.path(&name))),
+            None => Err(format!("{} is missing or corrupt right after its upload", self.path(&name))),
         }
     }
 
@@ -76,7 +78,8 @@ impl Round<'_> {
         Ok(higher)
     }
 
-    /// Returns the entries of an object. `None` if it is missing or damaged. Damage is logged and counted.
+    /// Returns the entries of an object, or `None` if it is missing or corrupt. Corruption is logged and
+    /// counted.
     pub(super) async fn read(&self, name: Name) -> Result<Option<Vec<Bytes>>, String> {
         let path = self.path(&name);
         let object = match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
@@ -88,12 +91,12 @@ impl Round<'_> {
         let entries = block_in_place_if(object.len() > MANY_BYTES, || name.decode(object));
         if let Err(why) = &entries {
             self.parts.counts.damaged.add(1);
-            warn!("The backup object {path} is damaged: {why}. It is written again. Check the store");
+            warn!("The backup object {path} is corrupt: {why}. It will be rewritten. Check the bucket");
         }
         Ok(entries.ok())
     }
 
-    /// Fails if an object has a newer format, or if the store cannot tell.
+    /// Fails if an object has a newer format, or if object storage fails.
     async fn check_format(&self, name: Name) -> Result<(), String> {
         let path = self.path(&name);
         match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
@@ -103,7 +106,8 @@ impl Round<'_> {
         }
     }
 
-    /// Deletes the old generations of the written parts. Those with a newer format stay, and are an error.
+    /// Deletes the old generations of the written parts. Objects with a newer format are kept, and cause an
+    /// error.
     pub(super) async fn delete_replaced(&self, memory: &Memory) -> Result<(), String> {
         let written = |part| memory.written.get(&part).map(|(name, _)| *name);
         let mut result = Ok(());

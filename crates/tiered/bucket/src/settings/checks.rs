@@ -1,4 +1,4 @@
-//! Refuses the settings that object_store accepts, but cannot put into a request.
+//! Rejects settings that object_store accepts at first, but later cannot put into a request.
 
 use object_store::{
     ClientConfigKey,
@@ -9,23 +9,24 @@ use object_store::{
 use super::credentials::is_header;
 use crate::error::Cause;
 
-/// True if an endpoint has no TLS. Fails if it is no URL, because object_store would panic at a request.
+/// True if an endpoint uses plain HTTP. Fails if it is not a valid URL, because object_store would panic at
+/// the first request.
 pub(super) fn is_http(name: &str, endpoint: Option<String>) -> Result<bool, Cause> {
     let Some(endpoint) = endpoint else { return Ok(false) };
-    // The parser accepts more texts than the HTTP client does.
+    // The URL parser accepts more than the HTTP client does.
     let is_plain = endpoint.contains("://") && has_only(&endpoint, "-._~:/[]%@+=");
     match reqwest::Url::parse(&endpoint) {
         Ok(url) if is_plain && matches!(url.scheme(), "http" | "https") => Ok(url.scheme() == "http"),
-        _ => Err(Cause::Settings(format!("`{name}` is no URL like https://host:9000"))),
+        _ => Err(Cause::Settings(format!("`{name}` is not a URL like https://host:9000"))),
     }
 }
 
-/// True if a text has only ASCII letters, digits and these signs.
+/// True if `text` consists only of ASCII letters, digits and the characters in `signs`.
 fn has_only(text: &str, signs: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
 }
 
-/// True if a header and the path of a URL can have the text.
+/// True if `text` is safe to use both in a header and in the path of a URL.
 pub(crate) fn is_word(text: &str) -> bool {
     has_only(text, "-._~:/%@+=$!*,;&")
 }

@@ -9,11 +9,11 @@ type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
 /// The credential of a cloud.
 pub(super) trait Credential: Debug + Send + Sync + 'static {
-    /// True if a header can have its texts.
+    /// True if all its strings are valid in an HTTP header.
     fn is_valid(&self) -> bool;
 }
 
-/// True if a header can have the text.
+/// True if `text` is valid in an HTTP header.
 pub(super) fn is_header(text: &str) -> bool {
     text.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic())
 }
@@ -39,7 +39,7 @@ impl Credential for AzureCredential {
 #[derive(Debug)]
 struct Checked<T>(Provider<T>);
 
-/// Returns a provider that fails where `provider` gives an invalid credential.
+/// Wraps `provider` so that it returns an error instead of an invalid credential.
 pub(super) fn checked<T: Credential>(provider: &Provider<T>) -> Provider<T> {
     Arc::new(Checked(Arc::clone(provider)))
 }

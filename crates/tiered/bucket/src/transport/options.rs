@@ -24,16 +24,17 @@ const MAX_IDLE_CONNECTIONS: usize = 64;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Returns a client without a limit for the time of a request.
+/// Returns a client that has no limit on the total time of a request.
 pub(super) fn client(options: &ClientOptions) -> Result<Client> {
-    // The only failure is that a provider is installed already.
+    // This fails only if a provider is already installed.
     #[allow(deprecated, reason = "ring has no post-quantum algorithms (ADR 0001)")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let pem = options.get_config_value(&Key::ProxyCaCertificate).unwrap_or_default();
     let own = Certificate::from_pem_bundle(pem.as_bytes())?;
     if !flag(options, Key::NoSystemCertificates)? {
         let client = builder(options)?.tls_certs_merge(own.clone()).build();
-        // The HTTP client refuses a machine without CA certificates, even if it needs none.
+        // Building the client fails on a machine without CA certificates, even if it will only use plain
+        // HTTP. In that case, build it without the system's certificates.
         if client.is_ok() || !flag(options, Key::AllowHttp)? {
             return Ok(client?);
         }
@@ -45,7 +46,7 @@ fn builder(options: &ClientOptions) -> Result<ClientBuilder> {
     let text = |key: Key| options.get_config_value(&key);
     let time = |key: Key| {
         let parsed = text(key).map(|text| humantime::parse_duration(&text)).transpose();
-        parsed.map_err(|_| format!("`{}` is no time like 5s", key.as_ref()))
+        parsed.map_err(|_| format!("`{}` is not a duration like 5s", key.as_ref()))
     };
     let mut builder = Client::builder()
         .http1_only()
@@ -62,7 +63,7 @@ fn builder(options: &ClientOptions) -> Result<ClientBuilder> {
     }
     if let Some(url) = text(Key::ProxyUrl) {
         let excluded = text(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
-        builder = builder.proxy(Proxy::all(url).map_err(|_| "`proxy_url` is no URL")?.no_proxy(excluded));
+        builder = builder.proxy(Proxy::all(url).map_err(|_| "`proxy_url` is not a URL")?.no_proxy(excluded));
     }
     Ok(builder)
 }

@@ -1,4 +1,4 @@
-//! Watches the bytes of one request and of its response.
+//! Detects a stalled request or response by tracking the progress of its body.
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -12,20 +12,23 @@ use tokio::time::{self, Instant};
 
 use super::LARGE_BYTES;
 
-/// Size of a piece of a request's body in bytes. Each piece that the connection takes is progress.
+/// Size in bytes of the pieces in which a request body is sent. Each piece that the connection accepts counts
+/// as progress.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// No byte has moved for this time.
+/// No bytes were transferred for this duration.
 #[derive(Debug, thiserror::Error)]
 #[error("no progress for {} ms", .0.as_millis())]
 pub(crate) struct Stalled(pub(crate) Duration);
 
-/// Lets the library repeat the request. That is safe for all our requests, also if the store has got them.
+/// Returns an error that the library retries. All our requests are safe to retry, even if the store has
+/// already received them.
 fn passing(error: reqwest::Error) -> HttpError {
     HttpError::new(HttpErrorKind::Request, error.without_url())
 }
 
-/// Sends a request with the body `bytes`. Fails if no byte moves for `timeout`, also in the response's body.
+/// Sends a request with the body `bytes`. Fails if the request or the response, including its body, makes no
+/// progress for `timeout`.
 pub(super) async fn exchange(
     client: &Client,
     mut request: Request,
@@ -54,12 +57,14 @@ pub(super) async fn exchange(
     }
 }
 
-/// Returns a body that moves the deadline with each piece.
+/// Returns a body that extends the deadline whenever the connection accepts a piece.
 fn in_pieces(mut bytes: Bytes, deadline: Arc<Mutex<Instant>>, timeout: Duration) -> Body {
     let began = Instant::now();
     let pieces = (0..bytes.len().div_ceil(PIECE_BYTES)).map(move |_| {
         let piece = bytes.split_to(bytes.len().min(PIECE_BYTES));
-        // Sockets can hold megabytes. Those leave unseen, and as slowly as the earlier bytes.
+        // After the last piece, socket buffers can still hold megabytes. We cannot see them drain, which
+        // happens as slowly as for the earlier bytes, so allow as much extra time as the body has taken so
+        // far.
         let unseen = if bytes.is_empty() { began.elapsed() } else { Duration::ZERO };
         *deadline.lock() = Instant::now() + timeout + unseen;
         Ok::<_, Infallible>(piece)
@@ -67,7 +72,7 @@ fn in_pieces(mut bytes: Bytes, deadline: Arc<Mutex<Instant>>, timeout: Duration)
     Body::wrap_stream(stream::iter(pieces))
 }
 
-/// Returns a body that fails when it stalls. The library then asks for the rest of the object.
+/// Returns a response body that fails when it stalls. The library then requests the remainder of the object.
 fn watched(body: Body, timeout: Duration) -> HttpResponseBody {
     let frames = stream::try_unfold(body, move |mut body| async move {
         match time::timeout(timeout, body.frame()).await {

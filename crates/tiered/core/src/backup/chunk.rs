@@ -1,7 +1,8 @@
-//! Names and bytes of chunks. A name has all facts about its chunk, so one listing describes a backup.
+//! The names and the format of chunks, the objects in which a compacted partition is backed up. All of a
+//! chunk's metadata is encoded in its name, so a single listing describes the whole backup.
 //!
-//! A chunk has batches, a version byte, and a checksum of four big-endian bytes. The checksum is the CRC-32C
-//! of the name below the bucket's prefix, and of all bytes before it.
+//! A chunk consists of record batches, a version byte, and a four-byte big-endian checksum. The checksum is
+//! the CRC-32C of the name without the bucket's prefix, followed by all preceding bytes.
 
 use std::fmt;
 
@@ -24,12 +25,14 @@ pub struct SeriesId {
     pub generation: Generation,
     /// Position among the owner's series, from 0.
     pub number: u32,
-    /// Epoch of the leader that began the series. A replaced leader may choose the same number.
+    /// Epoch of the leader that began the series. It keeps ids distinct if a deposed leader chooses the same
+    /// number.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl SeriesId {
-    /// Returns the whole name of the empty object that keeps later series from replacing this one.
+    /// Returns the full name of the empty marker object that prevents this series from being deleted when
+    /// later ones replace it.
     pub fn keep_marker(&self, directory: &str) -> String {
         format!("{directory}{}.{}.{}.keep", self.generation, self.number, self.leader_epoch)
     }
@@ -50,8 +53,9 @@ pub struct Chunk {
     pub end: Offset,
     /// The log start when the chunk was written.
     pub log_start: Offset,
-    /// True if `end` was the last stable offset. Only there may a restored log end: compaction may have
-    /// removed earlier values of the keys that follow.
+    /// True if `end` was the last stable offset when the chunk was written. A restored log may end only at
+    /// such a chunk. Anywhere else a key could be missing, because compaction may have removed its old value
+    /// while the new one is in a later chunk.
     pub is_whole: bool,
 }
 
@@ -64,7 +68,7 @@ impl fmt::Display for Chunk {
     }
 }
 
-/// Returns the common beginning of the names of a partition's chunks, with the final slash.
+/// Returns the name prefix of a partition's chunks, with a trailing slash.
 pub fn directory(prefix: &str, id: TopicPartitionId) -> String {
     format!("{}{}/", compacted_prefix(prefix, id.topic), id.partition)
 }
@@ -90,12 +94,12 @@ impl Chunk {
         (is_ordered && chunk.to_string() == text).then_some(chunk)
     }
 
-    /// Returns the whole name of the object.
+    /// Returns the full name of the object.
     pub fn path(&self, prefix: &str, id: TopicPartitionId) -> String {
         format!("{}{self}", directory(prefix, id))
     }
 
-    /// Returns the object with these batches.
+    /// Encodes these batches as the contents of the chunk's object.
     pub fn encode(&self, id: TopicPartitionId, mut batches: Vec<u8>) -> Bytes {
         batches.reserve_exact(TRAILER_BYTES);
         batches.put_u8(VERSION);
@@ -104,10 +108,11 @@ impl Chunk {
         batches.into()
     }
 
-    /// Checks the number of the object at `path`. All chunks of a series have the same format.
+    /// Checks the format version of the object at `path`. All chunks of a series have the same format.
     ///
     /// # Errors
-    /// A text with the remedy, if the format is newer. Damage is no error.
+    /// A message with the remedy, if the format is newer than this release supports. A corrupt object is not
+    /// an error here.
     pub fn check_format(&self, id: TopicPartitionId, path: &str, object: &[u8]) -> Result<(), String> {
         let Some((body @ [.., version], checksum)) = object.split_last_chunk() else { return Ok(()) };
         let checked = format::check(path, (*version).into(), VERSION.into());
@@ -118,7 +123,8 @@ impl Chunk {
         }
     }
 
-    /// Returns the batches of an object, or its damage. Call [`check_format`](Self::check_format) first.
+    /// Returns the batches of an object, or describes how it is corrupt. Call
+    /// [`check_format`](Self::check_format) first.
     pub fn decode(&self, id: TopicPartitionId, mut object: Bytes) -> Result<Vec<Batch>, String> {
         let size = object.len().checked_sub(TRAILER_BYTES).ok_or("it is too short")?;
         if object.split_off(size + 1).get_u32() != self.checksum(id, &object) {

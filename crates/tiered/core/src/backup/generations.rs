@@ -1,4 +1,5 @@
-//! Decides which writer of a part wins, and which old objects go.
+//! Decides which object of a backup part is current when several brokers have written it, and which older
+//! objects can be deleted.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +17,19 @@ const GENERATIONS: usize = 3;
 /// The objects of a backup, from one listing.
 pub struct Generations(pub Vec<Name>);
 
-/// The epoch in the name of a writer's next object.
+/// The epoch that a writer should put into the name of its next object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// The writer uses this epoch.
     Certain(LeaderEpoch),
-    /// An object has this higher epoch. If another live broker [`may_keep`] it up to date, this writer is
-    /// replaced, and stays with its leader epoch. Otherwise the metadata went back, and it takes this epoch.
+    /// An existing object has this epoch, which is higher than the writer's. If another live broker
+    /// [`may_keep`] that object up to date, this writer has been deposed and keeps using its own leader
+    /// epoch. Otherwise the metadata was rolled back, and the writer adopts this epoch.
     Contested(LeaderEpoch),
 }
 
 impl Generations {
-    /// Returns the object of a part that counts.
+    /// Returns the current object of a part, which is the one with the greatest name.
     pub fn newest(&self, part: Part) -> Option<Name> {
         self.0.iter().copied().filter(|name| name.part == part).max()
     }
@@ -37,12 +39,13 @@ impl Generations {
         self.0.iter().copied().filter(|name| name.part == part && name.epoch == epoch).max()
     }
 
-    /// Returns the name for a new object. It grows, even if the wall clock `at` was set back.
+    /// Returns the name for a new object. It is greater than the part's earlier names in this epoch, even if
+    /// the wall clock `at` was set back.
     pub fn next_name(&self, part: Part, epoch: LeaderEpoch, at: Millis) -> Name {
         Name { part, epoch, at: self.newest_in(part, epoch).map_or(at, |name| at.max(name.at.plus(1))) }
     }
 
-    /// Returns the claim of the leader of `epoch`. `own` is the last object that it has written.
+    /// Returns the epoch that the leader of `epoch` should use. `own` is the last object that it has written.
     pub fn claim(&self, part: Part, epoch: LeaderEpoch, own: Option<Name>) -> Claim {
         match self.newest(part).filter(|newest| newest.epoch > epoch) {
             None => Claim::Certain(epoch),
@@ -51,7 +54,8 @@ impl Generations {
         }
     }
 
-    /// Returns the objects that can go. Only parts with a `written` object, which is whole, lose any.
+    /// Returns the objects that can be deleted. A part's old objects are considered only if `written` returns
+    /// a newer object that is known to be intact.
     pub fn replaced(&self, written: &dyn Fn(Part) -> Option<Name>) -> Vec<Name> {
         let mut parts: BTreeMap<Part, Vec<Name>> = BTreeMap::new();
         for old in &self.0 {
@@ -73,7 +77,8 @@ impl Generations {
     }
 }
 
-/// True if a broker may keep a part up to date. `valid` has the entries of its [`Part::Valid`], if readable.
+/// True if a broker may still be keeping a part up to date. `valid` holds the entries of that broker's
+/// [`Part::Valid`] object, or is `None` if the object is unreadable.
 pub fn may_keep(valid: Option<&[Bytes]>, part: Part) -> bool {
     let parse = |entry: &Bytes| Name::parse(str::from_utf8(entry).ok()?);
     valid.is_none_or(|entries| entries.iter().filter_map(parse).any(|name| name.part == part))

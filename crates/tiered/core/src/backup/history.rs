@@ -1,13 +1,17 @@
-//! Decides which older objects stay in the history of positions.
+//! Thins out the history of consumer positions in a backup (ADR 0044).
 //!
-//! Time is divided into cells, which get wider with their age. Each cell keeps its last object. So a year of
+//! A restore may need positions that are older than the newest ones, but keeping every object would cost too
+//! much. Time is therefore divided into cells that get wider with age, and each cell keeps only its last
+//! object. A year of changes every minute leaves about 80 objects. At worst, a wrong clock makes consumers
+//! reprocess more input after a restore.
 //! changes every minute leaves about 80 objects. A wrong clock can only make a restore repeat more input.
 
 use super::object::{Name, Part};
 
-/// Number of newest objects that always stay, as replacements for a damaged one.
+/// Number of newest objects that are always kept, as fallbacks in case one is corrupt.
 const NEWEST_KEPT: usize = 3;
-/// Lowest ratio of a cell's age to its width. With a higher ratio, more objects stay and less input repeats.
+/// Minimum ratio of a cell's age to its width. A higher ratio keeps more objects, so that less input is
+/// reprocessed.
 const AGE_PER_WIDTH: u64 = 4;
 
 /// True if the backup keeps a history of the part.
@@ -23,7 +27,8 @@ pub(super) fn thinned_out(names: &[Name]) -> Vec<Name> {
         let name = names[*index];
         let width_bits = (newest.at.0.abs_diff(name.at.0) / AGE_PER_WIDTH).max(1).ilog2();
         let shares_cell = |other: Name| other.at.0 >> width_bits == name.at.0 >> width_bits;
-        // The first ends of a cell cover the last positions of other brokers in the cell before.
+        // Also keep the first `Ends` object of a cell, because it covers the last positions that other
+        // brokers wrote in the previous cell.
         let is_first_ends = matches!(name.part, Part::Ends(_)) && !shares_cell(names[index - 1]);
         shares_cell(names[index + 1]) && !is_first_ends
     };

@@ -1,9 +1,11 @@
 //! Names and framing of a backup's objects.
 //!
-//! An object is never overwritten. The greatest name of a part counts, so a late write cannot win.
+//! An object is never overwritten. Each write creates a new one, and the object with the greatest name is the
+//! current one for its part, so a delayed write cannot replace newer data.
 //!
-//! An object has a version byte, entries, and a checksum. Each entry begins with its length. Lengths and the
-//! checksum have four big-endian bytes. The checksum is the CRC-32C of the name and of all bytes before it.
+//! An object consists of a version byte, length-prefixed entries, and a checksum. Lengths and the checksum
+//! are four-byte big-endian numbers. The checksum is the CRC-32C of the name, followed by all preceding
+//! bytes.
 
 use std::fmt;
 
@@ -20,15 +22,17 @@ const VERSION: u8 = 1;
 /// A part of a backup. It has one writer at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// The cluster's metadata, from the leader of `__remote_log_metadata-0`.
+    /// The cluster's metadata, written by the leader of `__remote_log_metadata-0`.
     Metadata,
-    /// The same metadata once more.
+    /// A second copy of the metadata, in case the first is corrupt.
     MetadataCopy,
-    /// The positions of the groups in a partition of `__consumer_offsets`, from its leader.
+    /// The positions of the groups in one partition of `__consumer_offsets`, written by its leader.
     Offsets(i32),
-    /// The stable ends of the compacted partitions that a broker leads. Some have Connect's source offsets.
+    /// The last stable offsets of the compacted partitions that a broker leads. Some of these partitions hold
+    /// Kafka Connect's source offsets.
     Sources(NodeId),
-    /// The log ends of the partitions that a broker leads, with the names of earlier positions.
+    /// The log end offsets of the partitions that a broker leads, with the names of the position objects that
+    /// were written before them.
     Ends(NodeId),
     /// The log starts that a broker has seen as a leader.
     Starts(NodeId),
@@ -92,7 +96,7 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
-    /// Returns the object with these entries.
+    /// Encodes these entries as the contents of the object.
     pub fn encode(&self, entries: &[Bytes]) -> Result<Bytes, String> {
         let size = 5 + entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
         if size as u64 > MAX_OBJECT_BYTES {
@@ -109,10 +113,11 @@ impl Name {
         Ok(object.into())
     }
 
-    /// Checks the number of the object at `path`.
+    /// Checks the format version of the object at `path`.
     ///
     /// # Errors
-    /// A text with the remedy, if the format is newer. Damage is no error.
+    /// A message with the remedy, if the format is newer than this release supports. A corrupt object is not
+    /// an error here.
     pub fn check_format(&self, path: &str, object: &[u8]) -> Result<(), String> {
         let Some((body @ [version, ..], checksum)) = object.split_last_chunk() else { return Ok(()) };
         let checked = format::check(path, (*version).into(), VERSION.into());
@@ -123,7 +128,8 @@ impl Name {
         }
     }
 
-    /// Returns the entries of an object, or its damage. Call [`check_format`](Self::check_format) first.
+    /// Returns the entries of an object, or describes how it is corrupt. Call
+    /// [`check_format`](Self::check_format) first.
     pub fn decode(&self, mut object: Bytes) -> Result<Vec<Bytes>, String> {
         let end = object.len().checked_sub(4).filter(|end| *end > 0).ok_or("it is too short")?;
         let checksum = object.split_off(end).get_u32();
@@ -137,7 +143,7 @@ impl Name {
         let mut entries = Vec::new();
         while !object.is_empty() {
             let length = object.try_get_u32().ok().map(|length| length as usize);
-            let length = length.filter(|length| *length <= object.len()).ok_or("an entry is cut off")?;
+            let length = length.filter(|length| *length <= object.len()).ok_or("an entry is truncated")?;
             entries.push(object.split_to(length));
         }
         Ok(entries)
@@ -148,12 +154,12 @@ impl Name {
     }
 }
 
-/// Returns the common beginning of the names of all backups, with the final slash.
+/// Returns the name prefix of all backups, with a trailing slash.
 pub fn all_backups(prefix: &str) -> String {
     format!("{prefix}ottla-backup/")
 }
 
-/// Returns the common beginning of the names of one backup's objects, with the final slash.
+/// Returns the name prefix of one backup's objects, with a trailing slash.
 pub fn one_backup(prefix: &str, incarnation: TopicId) -> String {
     format!("{}{incarnation}/", all_backups(prefix))
 }
@@ -203,7 +209,7 @@ mod tests {
         assert!(NAME.check_format("it", &object(b"\x02")).is_err_and(|why| why.contains("it has format 2")));
         assert!(NAME.decode(object(b"\x02").into()).is_err());
         assert!(
-            NAME.decode(object(b"\x01\xff\xff\xff\xff").into()).is_err_and(|why| why.contains("cut off"))
+            NAME.decode(object(b"\x01\xff\xff\xff\xff").into()).is_err_and(|why| why.contains("truncated"))
         );
     }
 }

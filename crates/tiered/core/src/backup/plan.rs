@@ -1,4 +1,8 @@
-//! Decides whether a leader continues the newest series of its partition, or begins a new one.
+//! Decides whether the leader of a compacted partition continues the newest series of its backup, or begins a
+//! new one (ADR 0042).
+//!
+//! A series begins with a copy of the whole log, and then grows by the new records. Since it is never
+//! compacted, it is replaced when it gets too old or too large, and also when the log no longer matches it.
 
 use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, Offset};
@@ -6,13 +10,15 @@ use ottla_types::{LeaderEpoch, Millis, Offset};
 use super::{chunk::Chunk, series::Stored};
 
 const DAY_MS: i64 = 86_400_000;
-/// Age in ms at which a series is replaced. So values that compaction has removed leave the bucket, too.
+/// Age in ms at which a series is replaced, so that values removed by compaction eventually leave the bucket
+/// too.
 pub(super) const MAX_AGE_MS: i64 = 7 * DAY_MS;
-/// Bytes that each chunk weighs beyond its size. They limit the number of small chunks in a series.
+/// Bytes added to each chunk's size when computing the weight of a series. This limits the number of small
+/// chunks in a series.
 const CHUNK_WEIGHT: u64 = 256 << 10;
-/// Bytes that a series may weigh beyond twice the log's size. A heavier series is replaced.
+/// A series is replaced when its weight exceeds twice the log's size by more than this number of bytes.
 const SPARE_WEIGHT: u64 = 16 << 20;
-/// Time in ms by which the read of a chunk may precede the time of its object.
+/// Maximum time in ms assumed between reading a chunk's records and the modification time of its object.
 const UPLOAD_MS: i64 = 600_000;
 
 /// The state of a leader's log.
@@ -33,8 +39,8 @@ impl LogState {
     }
 }
 
-/// True if a backup that ends with `last` has records that the log lacks. A later leader wins over a longer
-/// log. `is_incomplete` is true if the log has lost files.
+/// True if the backup that ends with `last` has records that the log lacks. A higher leader epoch takes
+/// precedence over a higher end offset. `is_incomplete` is true if the log has lost files.
 pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &Chunk) -> bool {
     let Lineage { log_start, log_end, .. } = *log;
     let order = match log.epochs.epoch_of(log_end - 1) {
@@ -53,20 +59,20 @@ pub enum Step {
     Continue,
     /// Begin a new series.
     Renew,
-    /// Begin a new series, because the log has lost records of the backup.
+    /// Begin a new series, because the log has lost records that the backup contains.
     RenewAfterLoss,
     /// Write nothing: the log has lost all records, so the backup is their only copy.
     Preserve,
 }
 
-/// The facts about a series that its leader keeps in memory. Times are by the store's clock.
+/// The summary of a series that the leader keeps in memory. Times are from the store's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Tip {
     /// The newest chunk.
     pub last: Chunk,
     weight: u64,
     begun: Millis,
-    /// Time of the last whole chunk.
+    /// Modification time of the last chunk that reached the last stable offset.
     whole_at: Option<Millis>,
 }
 
@@ -99,7 +105,7 @@ impl Tip {
         if last.end > log_end || log.epoch_before(last.end) != last.last_epoch {
             return if log_end == 0 { Step::Preserve } else { Step::RenewAfterLoss };
         }
-        // The high watermark of a new leader is behind for a moment.
+        // A new leader's high watermark can briefly lag behind the backup.
         if log.last_stable_offset < last.end {
             return Step::Rest;
         }
@@ -112,8 +118,9 @@ impl Tip {
         if has_new_start || log.last_stable_offset > last.end { Step::Continue } else { Step::Rest }
     }
 
-    /// True if compaction may have removed a tombstone after the tip. The series would then bring back a
-    /// deleted key. The first copy always gets a day, because it would never end otherwise.
+    /// True if compaction may have removed a tombstone that is not backed up yet, in which case restoring the
+    /// series would bring back a deleted key. The initial copy of the log is always allowed a day, because
+    /// with a short `delete.retention.ms` it would never finish.
     pub fn may_miss_tombstones(&self, delete_retention_ms: i64, now: Millis) -> bool {
         match self.whole_at {
             Some(at) => now.since(at).max(0) >= delete_retention_ms - UPLOAD_MS,

@@ -23,19 +23,20 @@ pub struct Stored {
 pub struct Series {
     /// The id that all chunks have.
     pub id: SeriesId,
-    /// All chunks. Late writes and replaced leaders leave several chunks with the same index.
+    /// All chunks. Delayed writes and deposed leaders can leave several chunks with the same index.
     pub all: Vec<Stored>,
-    /// The chunks that follow each other, from the first one to the newest one that can be reached.
+    /// The contiguous sequence of chunks from the first one to the newest one that can be reached without a
+    /// gap.
     pub chain: Vec<Stored>,
     /// True if the predecessor of a chunk is missing.
     pub has_gap: bool,
-    /// True if a marker says that later series may lack records of this one.
+    /// True if the series has a keep marker, which means that later series may lack some of its records.
     pub is_kept: bool,
 }
 
 impl Series {
-    /// Returns the series in the listing of a partition's `directory`, the oldest first. Each entry has an
-    /// object's whole name, its size, and the time of its write.
+    /// Returns the series in the listing of a partition's `directory`, oldest first. Each entry of `listed`
+    /// is an object's full name, size and modification time.
     pub fn find(directory: &str, listed: &[(&str, u64, Millis)]) -> Vec<Self> {
         let parse = |&(name, size, modified): &(&str, u64, Millis)| {
             Some(Stored { chunk: Chunk::parse(name.strip_prefix(directory)?)?, size, modified })
@@ -49,7 +50,8 @@ impl Series {
         all.chunk_by(|a, b| a.chunk.series == b.chunk.series).map(link).collect()
     }
 
-    /// Links the sorted chunks of one series. A later leader wins over a longer log, as in an election.
+    /// Links the sorted chunks of one series into a chain. As in an election, a higher leader epoch takes
+    /// precedence over a higher end offset.
     fn link(all: &[Stored], is_kept: bool) -> Self {
         debug_assert!(all.is_sorted_by_key(|stored| stored.chunk), "the chunks are sorted");
         debug_assert!(all.iter().all(|it| it.chunk.series == all[0].chunk.series), "there is one series");
@@ -71,7 +73,8 @@ impl Series {
         Self { id: all[0].chunk.series, all: all.to_vec(), chain, has_gap, is_kept }
     }
 
-    /// Returns the end of the newest whole chunk, even if a gap is before it. `None` if there is none.
+    /// Returns the end of the newest chunk that reached the last stable offset, even if there is a gap before
+    /// it. `None` if there is no such chunk.
     pub fn written_end(&self) -> Option<Offset> {
         self.all.iter().filter(|stored| stored.chunk.is_whole).map(|stored| stored.chunk.end).max()
     }
@@ -82,15 +85,16 @@ impl Series {
     }
 }
 
-/// Returns the beginning of a chain that ends with its last whole chunk.
+/// Returns the prefix of a chain up to its last chunk that reached the last stable offset.
 pub fn restorable(chain: &[Stored]) -> &[Stored] {
     &chain[..chain.iter().rposition(|stored| stored.chunk.is_whole).map_or(0, |last| last + 1)]
 }
 
 /// Returns the chunks that can be deleted. `now` is the store's clock.
 ///
-/// A series goes once it has two usable successors, and one of them is older than the grace period. A series
-/// with later offsets than the newest one, or with a marker, stays: it has records that the cluster has lost.
+/// A series is deleted once it has two usable successors, one of which is older than the grace period. A
+/// series that extends further than the newest one, or has a keep marker, is kept because it holds records
+/// that the cluster has lost.
 pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk> {
     let mut usable = all.iter().rev().filter_map(|series| Some((series, series.usable_since()?)));
     let Some((newest, _)) = usable.next() else { return Vec::new() };
@@ -101,10 +105,10 @@ pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk> {
     replaced.flat_map(|series| series.all.iter().map(|stored| stored.chunk)).collect()
 }
 
-/// Returns the whole names of a backup's objects, for a partition that is no longer compacted. `None` if
-/// there are none, or the log still has some of their records.
+/// Returns the full names of the backup objects of a partition that is no longer compacted. `None` if there
+/// are none, or if the log start has not passed all their records.
 ///
-/// The changed policy alone is no evidence, because the metadata may be outdated.
+/// The changed cleanup policy alone does not justify deleting them, because the metadata may be outdated.
 pub fn unused_objects(all: &[Series], directory: &str, log_start: Offset) -> Option<Vec<String>> {
     let chunks = || all.iter().flat_map(|series| &series.all).map(|stored| stored.chunk);
     let is_passed = chunks().map(|chunk| chunk.end).max()? <= log_start;
@@ -112,12 +116,14 @@ pub fn unused_objects(all: &[Series], directory: &str, log_start: Offset) -> Opt
     is_passed.then(|| markers.chain(chunks().map(|chunk| format!("{directory}{chunk}"))).collect())
 }
 
-/// The store's clock at which each backup was first found unused. A new leader waits again.
+/// The store's time at which each backup was first found unused. This is kept only in memory, so a new leader
+/// starts the grace period again.
 #[derive(Default)]
 pub struct UnusedSince(HashMap<TopicPartitionId, Millis>);
 
 impl UnusedSince {
-    /// Takes the result of a search. Returns the backups that were unused for a whole grace period.
+    /// Records which backups are currently `unused`, and returns those that have been unused for a whole
+    /// grace period.
     pub fn due(&mut self, unused: &[TopicPartitionId], grace: Grace) -> Vec<TopicPartitionId> {
         let known = std::mem::take(&mut self.0);
         for id in unused {

@@ -6,13 +6,15 @@ use ottla_types::Offset;
 
 use super::entry::{Entry, Key};
 
-/// Maximum number of entries in one allocation. A full block is split, or gets a successor.
+/// Maximum number of entries in one allocation. When a block is full, an insertion splits it, and an append
+/// starts a new block.
 const BLOCK: usize = 64;
 
-/// Entries by their end offsets and ids. Most arrive at the back and leave at the front.
+/// Entries sorted by end offset and id, stored in small blocks.
 ///
-/// A B-tree would then be half empty. A single growing array would leave holes in the heap that no later
-/// array fits.
+/// Most entries are added at the back and removed from the front. With that pattern, the nodes of a B-tree
+/// would be half empty, and a single growing array would fragment the heap, because each reallocation frees a
+/// region that is too small for any later one.
 #[derive(Clone, Debug, Default, Eq)]
 pub(super) struct Entries {
     /// No block is empty.

@@ -1,4 +1,4 @@
-//! The packed form of remote segments. Each broker keeps millions of them in memory.
+//! A compact representation of remote segments, needed because each broker keeps millions of them in memory.
 
 use std::{ops::Range, sync::Arc};
 
@@ -21,14 +21,14 @@ pub(crate) struct Entry {
     pub(super) has_no_aborts: bool,
     pub(super) broker: NodeId,
     pub(super) started: Millis,
-    /// Offset of the batch of `__remote_log_metadata` that has added the segment.
+    /// Offset of the batch in `__remote_log_metadata` that added the segment.
     pub(super) added_at: Offset,
-    /// The only leader epoch, unless there are details.
+    /// The segment's only leader epoch. If `details` is set, the epochs are there instead.
     pub(super) epoch: LeaderEpoch,
     pub(super) details: Option<Box<Details>>,
 }
 
-/// Facts of the few segments with several epochs or with custom metadata.
+/// Extra fields for the few segments that have several epochs or custom metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Details {
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
@@ -76,10 +76,11 @@ impl Entry {
         self.details = Some(Box::new(Details { epochs, custom: Some(Bytes::copy_from_slice(custom)) }));
     }
 
-    /// Returns the first offset at which the segment can stand for the records of `log`.
+    /// Returns the first offset from which the segment can serve the records of `log`.
     ///
-    /// Its epochs begin at the log start of the leader that has copied it. That leader had forgotten the
-    /// aborted transactions before that offset. Another replica may not have heard of the deletion.
+    /// The segment's epochs begin at the log start offset of the leader that uploaded it, which may be inside
+    /// the segment. That leader had already forgotten the aborted transactions before that offset, so the
+    /// earlier records must not be served, even by a replica that has not yet learned of their deletion.
     pub(super) fn usable_start(&self, log: &Lineage) -> Offset {
         let first = |epochs: &[(LeaderEpoch, Offset)]| epochs.first().map(|(_, start)| *start);
         let needed = first(log.epochs.entries()).unwrap_or(0).max(log.log_start).max(self.offsets.start);

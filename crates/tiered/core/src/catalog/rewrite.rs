@@ -1,7 +1,13 @@
-//! Repeats the facts of a catalog at the end of its log, so that no old segment holds back the log start.
+//! Rewrites the contents of a catalog at the end of its `__remote_log_metadata` partition, so that the
+//! partition can be trimmed.
 //!
-//! Each step must be appended right after the records that the catalog has applied. A later place could
-//! bring back a deleted segment. Readers that have the facts already ignore the step.
+//! One long-lived segment would otherwise hold back the log start, and with it the records of all segments
+//! that were added and deleted since. The leader therefore appends the records of the remaining segments
+//! again, in steps, and then deletes everything before them. Readers that already know these segments ignore
+//! the duplicates.
+//!
+//! Each step must be appended directly after the last record that the catalog has applied. If a deletion came
+//! in between, the step could bring back the deleted segment.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -13,23 +19,24 @@ use crate::{
     SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
 };
 
-/// Number of records that the log may have for each fact. Equal retention in all topics leaves four.
+/// Number of records that the log may have for each segment or partition in the catalog. If all topics have
+/// the same retention, there are four per segment.
 const RECORDS_PER_FACT: usize = 8;
-/// Number of further records that the log may have. A longer log is rewritten.
+/// Number of records that the log may have in addition. A longer log is rewritten.
 const SPARE_RECORDS: usize = 150;
 
-/// The facts that are not repeated yet.
+/// A rewrite in progress: the items of the catalog that still have to be written again.
 #[derive(Debug)]
 pub struct Rewrite(VecDeque<(TopicPartitionId, Fact)>);
 
 #[derive(Clone, Copy, Debug)]
 enum Fact {
     Segment(SegmentId),
-    /// [`Segments::deleted_end`], with a new id for the segment that states it.
+    /// [`Segments::deleted_end`], with a new id for the synthetic segment that records it.
     DeletedEnd(SegmentId),
 }
 
-/// How far a catalog has followed its log.
+/// How much of its log a catalog has applied.
 #[derive(Clone, Copy, Debug)]
 pub struct Applied {
     /// Base offset of the last applied batch.
@@ -38,7 +45,7 @@ pub struct Applied {
     pub end: Offset,
     /// Leader epoch of that batch.
     pub epoch: LeaderEpoch,
-    /// True if the log was read to its end once.
+    /// True once the log has been read to its end.
     pub is_ready: bool,
     /// True if the catalog has deletions that the log does not have yet.
     pub has_unconfirmed: bool,
@@ -47,15 +54,16 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// True if the catalog has exactly the facts that the leader of `epoch` has in its log before the end.
+    /// True if the catalog reflects exactly the records before `end` in the log of the leader of `epoch`.
     pub fn mirrors(&self, epoch: LeaderEpoch) -> bool {
         self.is_ready && self.epoch == epoch && !self.has_unconfirmed && !self.has_skipped
     }
 }
 
 impl Catalog {
-    /// Returns the log start after a rewrite by the leader of `epoch`, if most of its log is about deleted
-    /// segments. `has_kafka` is true if one of Kafka's brokers is registered.
+    /// Decides whether the leader of `epoch` should rewrite its log because most records describe deleted
+    /// segments. If so, returns the log start offset after the rewrite. `has_kafka` is true if an Apache
+    /// Kafka broker is registered.
     pub fn due_trim(
         &self,
         applied: &Applied,
@@ -65,9 +73,9 @@ impl Catalog {
     ) -> Option<Offset> {
         let records = usize::try_from(applied.end - log_start).ok()?;
         let allowed = RECORDS_PER_FACT * (self.segment_count() + self.partitions.len()) + SPARE_RECORDS;
-        // Kafka's running brokers report each repeated segment as an error.
+        // A running Apache Kafka broker would report each rewritten segment as an error.
         let is_due = !has_kafka && applied.mirrors(epoch) && records > allowed;
-        // The last batch proves the snapshots.
+        // Keep the last batch, because brokers validate their snapshots against it.
         if is_due { applied.last_base } else { None }
     }
 }
@@ -78,18 +86,20 @@ impl Rewrite {
         let mut facts = VecDeque::new();
         for (partition, segments) in catalog.partitions() {
             facts.extend(segments.entries().map(|entry| (partition, Fact::Segment(entry.id))));
-            // A new reader misses the deletion of a segment that is not repeated yet. So this fact is last.
+            // If a segment is deleted before it is rewritten, a new reader never sees that deletion, so the
+            // deleted end must be written after the partition's segments.
             facts.push_back((partition, Fact::DeletedEnd(new_id())));
         }
         Self(facts)
     }
 
-    /// True if all facts are repeated.
+    /// True if all items have been written again.
     pub fn is_done(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the records with which `broker` repeats the next `count` facts, as `catalog` has them now.
+    /// Returns the records with which `broker` rewrites the next `count` items, in their current state in
+    /// `catalog`.
     pub fn step(&self, catalog: &Catalog, count: usize, broker: NodeId, now: Millis) -> Vec<Record> {
         let mut records = Vec::new();
         for (partition, fact) in self.0.iter().take(count) {
@@ -112,15 +122,15 @@ impl Rewrite {
         records
     }
 
-    /// Notes that the log has the [`step`](Self::step) of `count` facts.
+    /// Records that the [`step`](Self::step) with `count` items has been written to the log.
     pub fn advance(&mut self, count: usize) {
         self.0.drain(..count.min(self.0.len()));
     }
 }
 
 impl Segments {
-    /// Returns a segment without objects that stands for the last deleted one. No log has its epoch, so Kafka
-    /// does not take it for the replacement of another segment.
+    /// Returns a synthetic segment without objects that represents the last deleted one. Its epoch of -1
+    /// occurs in no log, so Kafka does not mistake it for the replacement of another segment.
     fn last_deleted(&self, id: SegmentId, broker: NodeId, now: Millis) -> RemoteSegment {
         let last = self.deleted_end - 1;
         RemoteSegment {

@@ -1,4 +1,8 @@
-//! Finds the remote segments that have a log's records.
+//! Finds the remote segments that hold a log's records.
+//!
+//! Offsets alone are not enough, because segments uploaded by different leaders can overlap, and after an
+//! unclean election they can hold different records at the same offsets. Each search therefore compares the
+//! leader epochs of a segment with the lineage of the log.
 
 use std::{ops::Range, sync::Arc};
 
@@ -13,7 +17,8 @@ use crate::{RemoteSegment, SegmentState};
 pub struct Found {
     /// The segment.
     pub segment: Arc<RemoteSegment>,
-    /// Offsets at which the segment has the log's records. Later ones may be from a replaced leader.
+    /// The offsets at which the segment holds the log's records. Its later records may come from a deposed
+    /// leader.
     pub offsets: Range<Offset>,
 }
 
@@ -28,7 +33,7 @@ impl Segments {
         self.in_state(SegmentState::CopyFinished).ending_after(offset)
     }
 
-    /// Returns the finished segments that end after `offset`, by their ends.
+    /// Returns the finished segments that end after `offset`, ordered by end offset.
     pub fn ending_after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = Arc<RemoteSegment>> {
         self.entries_after(offset).map(|entry| self.unpack(entry))
     }
@@ -74,8 +79,8 @@ impl Segments {
         std::iter::successors(first_from(from), move |link| first_from(link.offsets.end))
     }
 
-    /// Returns the first of `offsets` at which no segment has the log's record. Visits all segments before
-    /// it.
+    /// Returns the first offset in `offsets` at which no segment holds the log's record. Iterates over all
+    /// segments before that offset.
     pub fn first_gap(&self, log: &Lineage, offsets: Range<Offset>) -> Option<Offset> {
         let mut next = offsets.start;
         while next < offsets.end {
@@ -85,9 +90,8 @@ impl Segments {
         None
     }
 
-    /// Returns the offset up to which the bucket has all local records of the log. It is the local log start
-    /// if the bucket has none of them. Only segments count that have nothing but the log's records, as in
-    /// Kafka.
+    /// Returns the offset up to which all local records of the log have been uploaded, or the local log start
+    /// if none have. As in Kafka, a segment counts only if all of its records belong to the log.
     pub fn copied_end(&self, log: &Lineage) -> Offset {
         let mut end = log.local_start;
         for entry in self.entries_after(log.local_start) {

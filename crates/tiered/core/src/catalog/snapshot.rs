@@ -1,7 +1,8 @@
-//! The bytes of a catalog, so that a start need not read the whole topic (docs/adr/0043).
+//! The snapshot format of a catalog, which saves a broker from reading the whole topic at startup
+//! (docs/adr/0043).
 //!
-//! A snapshot has a version, a [`SnapshotHead`], the partitions, and a CRC-32C of all that. Numbers are
-//! big-endian. Each list and each text follows its length.
+//! A snapshot consists of a version, a [`SnapshotHead`], the partitions, and a CRC-32C of all these. Numbers
+//! are big-endian, and lists and strings are prefixed with their length.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId, is_topic_name};
@@ -14,14 +15,16 @@ use super::{
 };
 use crate::{FormatError, SegmentId, require};
 
-/// Version of the format. A broker ignores other versions, and reads the topic. Also raise the version when
-/// brokers learn a new record, because older snapshots lack its facts.
+/// Version of the format. A broker ignores a snapshot of any other version, and reads the topic instead. Also
+/// raise the version when brokers learn a new record type, because older snapshots do not reflect such
+/// records.
 const VERSION: u8 = 1;
 
-/// Bytes of a segment without details. A list that claims more segments than can fit is refused.
+/// Encoded size of a segment without details. A list that claims more segments than can fit is rejected.
 const ENTRY_BYTES: usize = 70;
 
-/// Identifies a batch. A log that was lost and written again may repeat offsets and epochs, but no checksums.
+/// Identifies a batch. It includes the checksum, because a log that was lost and written again may reuse
+/// offsets and epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchMark {
     /// First offset of the batch.
@@ -34,7 +37,7 @@ pub struct BatchMark {
     pub crc: u32,
 }
 
-/// The records from which a snapshot was made.
+/// The header of a snapshot, which identifies the records that it was made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
     /// The partition of `__remote_log_metadata`.
@@ -51,21 +54,22 @@ impl SnapshotHead {
     /// Returns the offset before which the leader of `leader_epoch` may delete the source's records.
     /// `first_needed` is [`Catalog::first_needed`].
     pub fn trimmed_start(&self, first_needed: Offset, leader_epoch: LeaderEpoch) -> Option<Offset> {
-        // The last batch proves the snapshot. A later version may understand the skipped records.
+        // Keep the last batch, which validates the snapshot, and any skipped records, which a later version
+        // may understand.
         let start = first_needed.min(self.first_skipped.unwrap_or(self.last.base));
-        // After an unclean election, the log may lack facts that came from an earlier leader.
+        // After an unclean election, the log may lack records that the snapshot got from an earlier leader.
         (leader_epoch == self.last.epoch).then_some(start)
     }
 }
 
 impl From<TryGetError> for FormatError {
     fn from(_: TryGetError) -> Self {
-        Self("the bytes end too early".to_owned())
+        Self("the data is truncated".to_owned())
     }
 }
 
 impl Catalog {
-    /// Returns the bytes of a snapshot, in the memory of `out`.
+    /// Encodes a snapshot, reusing the allocation of `out`.
     pub fn to_snapshot(&self, head: &SnapshotHead, mut out: Vec<u8>) -> Vec<u8> {
         out.clear();
         out.put_u8(VERSION);
@@ -78,7 +82,7 @@ impl Catalog {
     /// Reads a snapshot.
     ///
     /// # Errors
-    /// If the bytes are damaged, or have another version.
+    /// If the bytes are corrupt or have a different version.
     pub fn from_snapshot(bytes: &[u8]) -> Result<(SnapshotHead, Self), FormatError> {
         let (mut body, mut checksum) = bytes.split_at(bytes.len().saturating_sub(size_of::<u32>()));
         require(checksum.try_get_u32()? == crc32c::crc32c(body), "the checksum is wrong")?;

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::*;
 use crate::samples;
 
-/// Returns a segment. Neighbours have the same offsets, and some segments have details.
+/// Returns a segment. Each pair of neighbors has the same offsets, and some segments have details.
 fn segment(number: u16) -> RemoteSegment {
     let start = i64::from(number / 2) * 10;
     RemoteSegment {
@@ -27,7 +27,7 @@ fn record(number: u16, state: SegmentState) -> Record {
     }
 }
 
-/// Returns records in any order, with repeats.
+/// Generates records in any order, with duplicates.
 fn histories() -> impl Strategy<Value = Vec<Record>> {
     let state = prop::sample::select(vec![CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]);
     prop::collection::vec((0..6_u16, state).prop_map(|(number, state)| record(number, state)), 0..80)
@@ -84,7 +84,7 @@ proptest! {
         prop_assert!(Catalog::from_snapshot(&bytes[..at.index(bytes.len())]).is_err());
         *at.get_mut(&mut bytes) ^= bits;
         prop_assert!(Catalog::from_snapshot(&bytes).is_err());
-        // With a fitting checksum, wrong lengths must cause no panic.
+        // Even with a matching checksum, wrong lengths must not cause a panic.
         bytes.truncate(bytes.len() - 4);
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
         let _ = Catalog::from_snapshot(&bytes);
@@ -120,7 +120,7 @@ proptest! {
         let trimmed = replay(&records, whole.first_needed());
         let partition = segment(0).partition;
         prop_assert_eq!(&trimmed.of(partition).lists, &whole.of(partition).lists);
-        // A repeated record can show that a deleted copy was finished after all.
+        // A duplicate record can show that the upload of a deleted segment was finished after all.
         prop_assert!(trimmed.of(partition).deleted_end() >= whole.of(partition).deleted_end());
     }
 }

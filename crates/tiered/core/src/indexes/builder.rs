@@ -47,7 +47,8 @@ impl IndexBuilder {
 
     /// Adds the next batch.
     pub fn add(&mut self, header: &BatchHeader) {
-        // Entries have 31 bits for each number. Readers find batches beyond that from the last entry.
+        // An index entry has only 31 bits for each number. Batches beyond that range are not indexed, and
+        // readers find them by scanning from the last entry.
         let relative = i32::try_from(header.last_offset().saturating_sub(self.base));
         if let (Ok(offset), Ok(position)) = (relative, i32::try_from(self.position)) {
             if header.max_timestamp > self.max_timestamp {
@@ -74,15 +75,16 @@ impl IndexBuilder {
         }
     }
 
-    /// Returns the object. `epochs` reach from the log start to the segment's end, and `producers` are those
-    /// at its end. `aborted` has the transactions whose markers are in the segment, ordered by them.
+    /// Returns the encoded object. `epochs` cover the range from the log start to the segment's end, and
+    /// `producers` is the state at its end. `aborted` lists the transactions whose markers are in the
+    /// segment, ordered by the offset of the marker.
     pub fn finish(
         mut self,
         epochs: &[(LeaderEpoch, Offset)],
         producers: &ProducerTable,
         aborted: &[AbortedTransaction],
     ) -> EncodedIndexes {
-        // Kafka takes the last time entry for the segment's greatest timestamp.
+        // Kafka treats the last entry of the time index as the segment's greatest timestamp.
         self.index_time();
         self.digests.put_u32(self.digest);
         let snapshot = producers.kafka_snapshot();

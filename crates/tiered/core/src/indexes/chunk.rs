@@ -1,4 +1,5 @@
-//! Cuts a remote segment into chunks, and checks their bytes after a download.
+//! Splits a remote segment into chunks at entries of its offset index, and verifies each chunk after it is
+//! downloaded.
 
 use std::ops::Range;
 
@@ -9,16 +10,18 @@ use ottla_types::Offset;
 use super::parts::Entry;
 use crate::{FormatError, RemoteSegment, require};
 
-/// A range of whole batches of a segment. It can be downloaded and verified alone.
+/// A range of complete batches in a segment, which can be downloaded and verified on its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     /// The chunk's bytes in the segment.
     pub bytes: Range<u64>,
     /// Offset in the index entry at its start. All earlier chunks end below it. `None` for the first chunk.
     indexed: Option<Offset>,
-    /// Bounds of the chunk's offsets. Neighbouring chunks overlap, because index entries lack base offsets.
+    /// Bounds on the chunk's offsets. The bounds of neighboring chunks overlap, because index entries do not
+    /// record base offsets.
     offsets: Range<Offset>,
-    /// Digests of the segment's headers before its start and before its end. Only our segments have them.
+    /// Digests of all batch headers before the chunk's start and before its end. Only segments uploaded by
+    /// Ottla have them.
     digests: Option<(u32, u32)>,
 }
 
@@ -36,7 +39,7 @@ pub struct Chunks {
     has_digests: bool,
 }
 
-/// The border between two chunks.
+/// The boundary between two chunks.
 #[derive(Clone, Copy, Debug)]
 struct Cut {
     position: u32,
@@ -49,8 +52,8 @@ struct Cut {
 }
 
 impl Chunks {
-    /// Cuts a segment at the first entry at or after each multiple of `chunk_bytes`. `digests` has one more
-    /// element than `entries`.
+    /// Splits a segment at the first index entry at or after each multiple of `chunk_bytes`. `digests` has
+    /// one more element than `entries`.
     pub(super) fn new(
         segment: &RemoteSegment,
         entries: &[Entry],
@@ -81,7 +84,7 @@ impl Chunks {
         self.cuts.len() - 1
     }
 
-    /// Returns the chunks with these numbers as one. They must exist.
+    /// Returns a single chunk that spans the chunks with these numbers, which must exist.
     pub fn join(&self, numbers: Range<usize>) -> Chunk {
         let start = self.cuts[numbers.start];
         let end = self.cuts[numbers.end];
@@ -98,8 +101,8 @@ impl Chunks {
         (0..self.count()).map(|number| self.join(number..number + 1))
     }
 
-    /// Returns the number of the first chunk after `first` that begins in a later multiple of `bytes`, or
-    /// the number of chunks.
+    /// Divides the segment into aligned windows of `bytes`, and returns the number of the first chunk that
+    /// begins in a later window than chunk `first`. Returns the number of chunks if there is none.
     pub fn end_of_run(&self, first: usize, bytes: u64) -> usize {
         let run = |cut: &Cut| u64::from(cut.position) / bytes.max(1);
         self.cuts[..self.count()].partition_point(|cut| run(cut) <= run(&self.cuts[first]))
@@ -120,15 +123,16 @@ impl Chunks {
 }
 
 impl Chunk {
-    /// Checks the downloaded bytes: whole batches, their checksums, and offsets and epochs that fit the
-    /// segment and the index. Calls `each` with the position in `bytes` and the header of each batch. Only
-    /// `Ok` proves these headers.
+    /// Verifies downloaded bytes: they must be complete batches with valid checksums, whose offsets and
+    /// epochs match the segment and the index. Calls `each` with the position in `bytes` and the header of
+    /// each batch, but these headers can be trusted only if the result is `Ok`.
     ///
-    /// Digests make the check exact for our segments. Those of the plug-in have none, and compaction may have
-    /// left gaps in them. So a batch at the edge of their chunks may move into a gap, or seem to leave one.
+    /// For segments uploaded by Ottla, the digests make the check exact. Segments uploaded by Aiven's plug-in
+    /// have no digests, and compaction may have left offset gaps in them. In such a segment, a corrupt base
+    /// offset at the edge of a chunk can go unnoticed if it moves the batch into a gap, or looks like a gap.
     ///
     /// # Errors
-    /// The position and the kind of the first damage.
+    /// The position and the kind of the first corruption.
     pub fn verify(
         &self,
         segment: &RemoteSegment,
@@ -137,7 +141,7 @@ impl Chunk {
     ) -> Result<(), FormatError> {
         let Range { start, end } = self.bytes;
         if bytes.len() as u64 != end - start {
-            return Err(FormatError(format!("the range {start}..{end} has come with {} bytes", bytes.len())));
+            return Err(FormatError(format!("the range {start}..{end} returned {} bytes", bytes.len())));
         }
         let mut at = 0;
         let mut lowest = self.offsets.start;
@@ -145,7 +149,7 @@ impl Chunk {
         let mut headers = self.digests.map(|(before, _)| before);
         while at < bytes.len() {
             let header = self.check_batch(segment, bytes, at, lowest).map_err(|fault| {
-                FormatError(format!("the batch at position {} is damaged: {fault}", start + at as u64))
+                FormatError(format!("the batch at position {} is corrupt: {fault}", start + at as u64))
             })?;
             headers = headers.map(|earlier| digest(earlier, &bytes[at..]));
             has_indexed |= self.indexed.is_some_and(|offset| ends_at(&header, offset));
@@ -154,7 +158,7 @@ impl Chunk {
             lowest = header.next_offset();
         }
         if !has_indexed || headers != self.digests.map(|(_, after)| after) {
-            return Err(FormatError(format!("the batches at {start}..{end} are not those of the index")));
+            return Err(FormatError(format!("the batches at {start}..{end} do not match the index")));
         }
         Ok(())
     }
@@ -176,22 +180,23 @@ impl Chunk {
     }
 }
 
-/// True if an index entry with `offset` can stand for the batch. After compaction, Kafka may index the last
-/// record that is left.
+/// True if an index entry with `offset` can refer to the batch. After compaction, Kafka may index the last
+/// remaining record instead of the batch's last offset.
 fn ends_at(header: &BatchHeader, offset: Offset) -> bool {
     let is_compacted = header.records_count <= header.last_offset_delta;
     header.last_offset() == offset
         || (is_compacted && (header.base_offset..header.last_offset()).contains(&offset))
 }
 
-/// True if the batch's leader epoch fits the epochs of the segment.
+/// True if the batch's leader epoch is consistent with the epochs of the segment.
 fn has_known_epoch(segment: &RemoteSegment, header: &BatchHeader) -> bool {
     let epoch = header.partition_leader_epoch;
     let begun = segment.epochs.partition_point(|(_, start)| *start <= header.last_offset());
     match segment.epochs[..begun].last() {
         // Batches that were converted from older formats have no epoch.
         Some((known, _)) => epoch == *known || epoch == -1,
-        // The epochs begin at the log start, which was inside the segment.
+        // The batch precedes the segment's first epoch entry, because the log start was inside the segment at
+        // the time of the upload.
         None => segment.epochs.first().is_none_or(|(first, _)| (-1..=*first).contains(&epoch)),
     }
 }

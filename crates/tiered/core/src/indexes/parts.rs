@@ -1,4 +1,5 @@
-//! The formats of Kafka's index files. Numbers are big-endian, and offsets count from the base offset.
+//! The formats of Kafka's index files. Numbers are big-endian, and offsets are relative to the segment's base
+//! offset.
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_codec::{Decodable, Encodable, persisted::snapshot::AbortedTxn};
@@ -13,24 +14,25 @@ const ABORTED: usize = 2 + 4 * 8;
 /// An entry of the offset index.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// The last offset of the batch at `position`. Older followers of Kafka index a run of batches at once,
-    /// with the run's last offset.
+    /// The last offset of the batch at `position`. Followers of older Kafka versions index several batches at
+    /// once, with the last offset of the last one.
     pub(super) offset: Offset,
     /// Position of the batch in the segment.
     pub(super) position: u64,
 }
 
 fn damaged(part: &str) -> FormatError {
-    FormatError(format!("the {part} is damaged"))
+    FormatError(format!("the {part} is corrupt"))
 }
 
-/// Returns the entries of `N` bytes. Kafka creates its index files full of zeros, and those are no entries.
+/// Splits `bytes` into entries of `N` bytes. Skips entries that are all zeros, because Kafka preallocates its
+/// index files.
 fn entries<const N: usize>(bytes: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
     let (entries, rest) = bytes.as_chunks::<N>();
     rest.is_empty().then(|| entries.iter().filter(|entry| **entry != [0; N]).map(|entry| &entry[..]))
 }
 
-/// Returns the offset with this distance from the base offset. `None` if it is outside of the segment.
+/// Converts a relative offset to an absolute one. `None` if it is outside of the segment.
 fn absolute(segment: &RemoteSegment, relative: u32) -> Option<Offset> {
     segment.offsets.start.checked_add(relative.into()).filter(|offset| *offset < segment.offsets.end)
 }

@@ -27,7 +27,7 @@ fn read(
     Ok(found)
 }
 
-/// A segment that Ottla has copied.
+/// A segment that Ottla has uploaded.
 struct Copied {
     segment: RemoteSegment,
     log: Vec<u8>,
@@ -36,8 +36,8 @@ struct Copied {
 }
 
 impl Copied {
-    /// Copies batches of one record. Each has a gap of offsets before it, a timestamp and the size of its
-    /// value.
+    /// Builds a segment of single-record batches. Each tuple gives the offset gap before the batch, its
+    /// timestamp, and the size of its value.
     fn new(records: &[(i64, i64, usize)]) -> Self {
         let mut log = Vec::new();
         let mut end = 100i64;

@@ -1,6 +1,7 @@
-//! A segment that the plug-in has compressed: blocks of equal size, each as one frame of zstd.
+//! Reads a segment that the plug-in has compressed. The plug-in splits the segment into blocks of equal size,
+//! and compresses each as one zstd frame.
 //!
-//! The plug-in calls them chunks. Unlike our chunks, they end anywhere within a batch.
+//! The plug-in calls these blocks chunks, but unlike our chunks they can end in the middle of a batch.
 
 use std::ops::Range;
 
@@ -14,7 +15,7 @@ use crate::FormatError;
 /// MiB.
 const MAX_BLOCKS: u32 = 1 << 20;
 
-/// The places of the blocks.
+/// The positions of the compressed blocks in the log object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Blocks {
     /// Bytes of each block but the last, before the compression. Never 0.
@@ -27,9 +28,9 @@ pub(super) struct Blocks {
 impl Blocks {
     /// Decodes the compressed sizes of the blocks. `None` if they are malformed, or their number is wrong.
     ///
-    /// `text` is base64 of a frame of zstd. The frame has the count, the smallest size, a width in bytes, and
-    /// each size's excess in that width. The last size follows in full. With one block, only count and last
-    /// size exist.
+    /// `text` is a base64-encoded zstd frame. It contains the number of blocks, the smallest size, a width in
+    /// bytes, and then each size minus the smallest one in that width. The last block's size follows in full.
+    /// If there is only one block, the frame contains just the count and that size.
     pub(super) fn decode(text: &str, block_bytes: u32, log_bytes: u32) -> Option<Self> {
         let count = (block_bytes > 0).then(|| log_bytes.div_ceil(block_bytes).max(1))?;
         if count > MAX_BLOCKS {
@@ -71,7 +72,8 @@ impl Blocks {
         u64::from(self.bounds[blocks.start])..u64::from(self.bounds[blocks.end])
     }
 
-    /// Returns the bytes `plain`, which are in the segment. `stored` has the length of their stored range.
+    /// Decompresses the range `plain`, which must lie within the segment. `stored` must have the length of
+    /// the corresponding stored range.
     pub(super) fn unpack(&self, plain: &Range<u64>, mut stored: &[u8]) -> Result<Bytes, FormatError> {
         let mut out = Vec::new();
         for number in self.covering(plain) {
@@ -82,13 +84,13 @@ impl Blocks {
             let block =
                 decompress(Codec::Zstd, frame, size as usize).ok().filter(|block| block.len() as u64 == size);
             let block = block.ok_or_else(|| {
-                FormatError(format!("the compressed chunk at position {} is damaged", self.bounds[number]))
+                FormatError(format!("the compressed chunk at position {} is corrupt", self.bounds[number]))
             })?;
             let within = |position: u64| position.saturating_sub(start).min(size) as usize;
             let wanted = &block[within(plain.start)..within(plain.end)];
             out.extend_from_slice(wanted);
         }
-        // Caches count the length of these bytes, so no capacity may be left.
+        // Drop any spare capacity, because the caches account only for the length of these bytes.
         Ok(out.into_boxed_slice().into())
     }
 }

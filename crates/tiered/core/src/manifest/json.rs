@@ -69,7 +69,7 @@ impl ChunkIndex {
     }
 }
 
-/// The places of the indexes in their object.
+/// The position and size of each index within the index object.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SegmentIndexes {
@@ -132,7 +132,8 @@ pub(super) struct Metadata {
     segment_leader_epochs: BTreeMap<LeaderEpoch, Offset>,
     #[serde(default)]
     txn_idx_empty: bool,
-    /// Our checksums. The plug-in refuses unknown keys at the top of a manifest, but skips this object.
+    /// Our checksums. They are nested here because the plug-in rejects unknown keys at the top level of a
+    /// manifest, but ignores this object.
     pub(super) ottla: Option<Seal>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ottla_generation: Option<Generation>,

@@ -31,7 +31,7 @@ fn reads_manifests_of_the_plug_in() {
     assert_eq!(decode(ZSTD_MANIFEST).stored_range(200..401), 100..293);
 }
 
-/// The plug-in 1.0.0 has read a manifest with an object `ottla` at this place.
+/// Version 1.0.0 of the plug-in was able to read a manifest with an `ottla` object in this position.
 #[test]
 fn writes_the_manifest_of_the_plug_in_with_a_seal() {
     let seal = Some(Seal { indexes_crc32c: u32::MAX, digests_size: 4 });

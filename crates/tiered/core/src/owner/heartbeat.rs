@@ -1,4 +1,9 @@
-//! Heartbeats show that an owner runs, that a disk was cloned, or that the metadata went back.
+//! The heartbeat objects that brokers write to the bucket.
+//!
+//! Each broker of the owning cluster regularly reads and replaces its own heartbeat object. A restore watches
+//! these objects to tell whether the owner is still running. By comparing the heartbeat that it reads with
+//! its own, a broker also detects a second process running from a clone of its disk, and a rollback of the
+//! cluster's metadata.
 
 use bytes::Bytes;
 use ottla_types::{Millis, Offset};
@@ -10,7 +15,7 @@ use crate::format::numbered_json;
 const MIN_INTERVAL_MS: i64 = 250;
 /// Longest time between two heartbeats, in ms. A longer task interval would delay each restore.
 const MAX_INTERVAL_MS: i64 = 10_000;
-/// Time in ms that the requests for a heartbeat may take. A slower broker may count as stopped.
+/// Time in ms allowed for the requests of a heartbeat. A slower broker may be considered stopped.
 const MARGIN_MS: i64 = 2000;
 
 /// Returns the time between two heartbeats in ms, for `remote.log.manager.task.interval.ms`.
@@ -18,13 +23,13 @@ pub fn heartbeat_interval_ms(task_interval_ms: i64) -> i64 {
     task_interval_ms.clamp(MIN_INTERVAL_MS, MAX_INTERVAL_MS)
 }
 
-/// Returns the time in ms after which the writer of an unchanged heartbeat counts as stopped. `None` stands
-/// for a damaged heartbeat.
+/// Returns how long a heartbeat must stay unchanged, in ms, before its writer is considered stopped. `None`
+/// stands for a corrupt heartbeat.
 pub fn silence_ms(heartbeat: Option<&Heartbeat>) -> i64 {
     2 * heartbeat.map_or(MAX_INTERVAL_MS, |one| heartbeat_interval_ms(one.interval_ms)) + MARGIN_MS
 }
 
-/// The state of one broker. It has no wall clock: readers only watch it change.
+/// The state of one broker. It contains no timestamp, because readers only watch whether it changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Heartbeat {
@@ -48,7 +53,7 @@ impl Heartbeat {
         numbered_json(self)
     }
 
-    /// Parses the JSON. `None` if it is damaged.
+    /// Parses the JSON. `None` if it is corrupt.
     pub fn decode(json: &[u8]) -> Option<Self> {
         serde_json::from_slice(json).ok()
     }
@@ -58,18 +63,20 @@ impl Heartbeat {
         texts.fold(0, |sum, text| crc32c::crc32c_append(crc32c::crc32c_append(sum, text.as_bytes()), &[0]))
     }
 
-    /// True if the metadata has lost changes of configs since an `earlier` heartbeat of this broker. An old
-    /// retention could then delete records. A power cut that loses only other records is harmless here.
+    /// True if the metadata has lost config changes since an `earlier` heartbeat of this broker. That is
+    /// dangerous because an outdated retention setting could delete records, whereas a power failure that
+    /// loses only other metadata records is harmless here.
     ///
-    /// No record after `configs_offset` has changed the present configs.
+    /// `configs_offset` is an offset after which no record has changed the current configs.
     pub fn went_back_from(&self, earlier: &Self, configs_offset: Offset) -> bool {
-        // A new process registers after all records that the previous one has applied.
+        // Unless the log was rolled back, a new process registers at a higher offset than any that the
+        // previous one has applied.
         let reuses_offsets = self.process != earlier.process && self.broker_epoch <= earlier.metadata_offset;
         self.configs != earlier.configs && (reuses_offsets || configs_offset <= earlier.metadata_offset)
     }
 }
 
-/// Knowledge about other processes with this broker's identity.
+/// Whether another process is running with this broker's identity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Clones {
     /// No other process writes this broker's heartbeat.
@@ -77,7 +84,7 @@ pub enum Clones {
     Absent,
     /// The previous process has not been silent for long enough yet.
     Unknown,
-    /// A process that has started later writes the heartbeat, too.
+    /// A process that started after this one is also writing the heartbeat, so that one is the clone.
     Other,
     /// The previous process still runs, so this one is the clone.
     This,
@@ -93,20 +100,21 @@ pub struct CloneWatch {
 }
 
 impl CloneWatch {
-    /// Begins with the heartbeat that `process` has found before its first write.
+    /// Starts watching, given the heartbeat that `process` found before its first write.
     pub fn new(process: u64, found: Option<Heartbeat>, now: Millis) -> Self {
         let previous = found.filter(|found| found.process != process);
         let clones = if previous.is_some() { Clones::Unknown } else { Clones::Absent };
         Self { process, previous, clones, until: now.plus(silence_ms(previous.as_ref())) }
     }
 
-    /// Notes the result of a read that began at `now`.
+    /// Records the result of a read that began at `now`.
     pub fn note(&mut self, found: Option<Heartbeat>, now: Millis) {
         match found.filter(|found| found.process != self.process && Some(*found) != self.previous) {
             Some(other) => {
                 let is_previous = self.previous.is_some_and(|previous| previous.process == other.process);
                 self.clones = if is_previous { Clones::This } else { Clones::Other };
-                // This process can overwrite some of the other's heartbeats before it has read them.
+                // Wait twice as long, because this process may overwrite some of the other's heartbeats
+                // without seeing them.
                 self.until = now.plus(2 * silence_ms(Some(&other)));
             }
             None if now >= self.until => self.clones = Clones::Absent,
@@ -114,7 +122,7 @@ impl CloneWatch {
         }
     }
 
-    /// Returns the knowledge after the last read.
+    /// Returns what is known about clones after the last read.
     pub fn clones(&self) -> Clones {
         self.clones
     }

@@ -1,4 +1,5 @@
-//! Decides whether a held replica gives up its log for that of the bucket.
+//! Decides whether a pending leader keeps its local log, or discards it and continues after the remote
+//! segments.
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
@@ -12,19 +13,20 @@ use crate::{
     scan::{Chain, Scan, SegmentObjects},
 };
 
-/// The objects of one partition.
+/// An inventory of one partition's objects in the bucket.
 #[derive(Debug, Default)]
 pub struct Survey {
     /// The listing.
     pub listed: Vec<SegmentObjects>,
-    /// The segments that the catalog lacks, or has as unfinished copies.
+    /// The segments that are missing from the catalog, or that it lists as unfinished uploads.
     pub scan: Scan,
     /// The listed segments that have all their objects.
     pub complete: HashSet<SegmentId>,
 }
 
 impl Survey {
-    /// True if an object of the segment is missing. Custom metadata can name objects outside of the listing.
+    /// True if an object of the segment is missing. Always false for a segment with custom metadata, which
+    /// can name objects outside of the listing.
     pub fn lacks(&self, segment: &RemoteSegment) -> bool {
         segment.custom.is_none() && !self.complete.contains(&segment.id)
     }
@@ -33,7 +35,8 @@ impl Survey {
     /// log's active segment.
     ///
     /// # Errors
-    /// The damage of a segment that may be the last one. The log would reuse its offsets.
+    /// A description of a corrupt segment that may be the last one. Ignoring it would make the log reuse its
+    /// offsets.
     pub fn whole(&self, known: &Segments, active_base: Offset) -> Result<Vec<RemoteSegment>, &str> {
         let marked = self.listed.iter().filter(|objects| objects.marked.is_some());
         let marked: HashSet<_> = marked.map(|objects| objects.id).collect();
@@ -55,8 +58,8 @@ impl Survey {
 
 /// Removes the segments that a replica, elected in `epoch`, must not continue after.
 ///
-/// A leader can finish an upload just after an unclean election has replaced it. If a later, clean leader
-/// continued after that segment, it would commit records that the other in-sync replicas lack.
+/// A leader can finish an upload just after an unclean election has deposed it. If a later, cleanly elected
+/// leader continued after that segment, it would commit records that the other in-sync replicas lack.
 pub fn drop_late_copies(held: &HeldLog, epoch: LeaderEpoch, whole: &mut Vec<RemoteSegment>) {
     if held.is_current {
         whole.retain(|segment| segment.offsets.end <= held.lineage.log_end || position(segment).0 >= epoch);
@@ -88,10 +91,10 @@ pub fn plan<'a>(
     }
 }
 
-/// Returns the head that replaces `log` in [`Step::ContinueAfter`]. `known` is the catalog.
+/// Returns the remote prefix that replaces `log` in [`Step::ContinueAfter`]. `known` is the catalog.
 ///
 /// # Errors
-/// A gap of the bucket in which the log has the only copy of records.
+/// A gap in the remote segments for which the local log has the only copy of the records.
 pub fn resumed_head(
     log: &Lineage,
     mut chain: Chain,
@@ -101,8 +104,9 @@ pub fn resumed_head(
     if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
         return Err(gap.clone());
     }
-    // A cluster that does not know the last copy may run on old disks. It then hands out producer ids again,
-    // and a new producer's batches would pass for duplicates.
+    // If the catalog does not know the last segment, the cluster may be running on old disks and would hand
+    // out producer ids again. Forget the producers, because a new producer's batches would otherwise be taken
+    // for duplicates.
     if chain.segments.last().and_then(|last| known.state(last.id)) != Some(SegmentState::CopyFinished) {
         chain.head.producers.expire(Millis(0), i64::MIN);
     }

@@ -6,12 +6,12 @@ use ottla_types::{LeaderEpoch, Millis};
 /// have restored the objects.
 const RETRY_INTERVALS: i64 = 10;
 
-/// The state in which a leader has looked for gaps. A new gap can only come with another state.
+/// The conditions under which a leader last checked for gaps. A new gap can appear only when they change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Basis {
     /// The epoch of the leader.
     pub leader_epoch: LeaderEpoch,
-    /// Number of times that the catalog has dropped facts.
+    /// Number of times that the catalog has been reset, which may drop segments.
     pub resets: u64,
 }
 
@@ -32,14 +32,15 @@ impl Schedule {
         Self { basis: None, has_new_gap: false, missing: 0, since: now, jitter: Some(random) }
     }
 
-    /// Looks for a gap if the basis has changed. `has_gap` walks all segments.
+    /// Checks for a gap, but only if the basis has changed, because `has_gap` iterates over all segments.
     pub fn look(&mut self, basis: Basis, has_gap: impl FnOnce() -> bool) {
         if self.basis.replace(basis) != Some(basis) {
             self.has_new_gap = has_gap();
         }
     }
 
-    /// True if no scrub has tried to fill a gap yet. Expiry must wait: it could take the gap for a deletion.
+    /// True if there is a gap that no scrub has tried to fill yet. Expiry must wait meanwhile, because it
+    /// could mistake the gap for a deletion.
     pub fn has_new_gap(&self) -> bool {
         self.has_new_gap
     }
@@ -59,7 +60,8 @@ impl Schedule {
         self.has_new_gap || now.since(self.since) >= pause_ms
     }
 
-    /// Notes the end of a scrub that began on `basis`.
+    /// Records the end of a scrub that began on `basis`. If the basis has changed since then, the scrub does
+    /// not count.
     pub fn scrubbed(&mut self, basis: Basis, missing: usize, now: Millis) {
         if self.basis == Some(basis) {
             *self = Self { basis: self.basis, has_new_gap: false, missing, since: now, jitter: None };

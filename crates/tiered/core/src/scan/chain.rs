@@ -13,13 +13,14 @@ use crate::{Catalog, Record, RemoteSegment, SegmentState};
 /// The log of a tiered partition, as far as the bucket has it.
 #[derive(Debug, Default)]
 pub struct Chain {
-    /// All intact segments, also replaced and expired ones. The new leader deletes those.
+    /// All intact segments, including superseded and expired ones, which the new leader deletes.
     pub segments: Vec<RemoteSegment>,
     /// The remote part of the new log. Its local start is the end of the restored records.
     pub head: RemoteHead,
     /// Offsets between the log start and the end that no segment has.
     pub gaps: Vec<Range<Offset>>,
-    /// Offsets at the beginning that no segment has, although the backup has not seen their deletion.
+    /// Offsets at the start of the log that no segment holds, although the backup does not record their
+    /// deletion.
     pub absent: Range<Offset>,
     /// Bytes of the segments that have the log's records.
     pub bytes: u64,
@@ -32,8 +33,8 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Sorts segments so that the last one ends the log. A later leader wins over a longer log, as after an
-    /// unclean election.
+    /// Sorts segments so that the last one ends the log. As after an unclean election, a higher leader epoch
+    /// takes precedence over a higher end offset.
     pub fn sort(segments: &mut [RemoteSegment]) {
         segments
             .sort_by_key(|one| (one.epochs.last().map(|(epoch, _)| *epoch), one.offsets.end, one.started));
@@ -47,7 +48,8 @@ impl Chain {
         producers: ProducerTable,
         remote: Range<Offset>,
     ) -> Self {
-        // The epochs begin at the log start at the time of the copy, which may be later than the backup.
+        // The epochs begin at the log start at the time of the upload, which may be more recent than the
+        // backup.
         let log_start = epochs.first().map_or(remote.start, |(_, start)| remote.start.max(*start));
         let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
         let head = RemoteHead::empty_at(end);
@@ -86,9 +88,9 @@ impl Chain {
     /// Returns the remote part of `log`, which may end within the segment `last`. `epochs` and `producers`
     /// are from that segment's indexes.
     ///
-    /// The replica keeps its `log_start` if the oldest segments are gone, because an operator may restore
-    /// them. If they have expired, it moves the log start once it leads. The head begins later only if the
-    /// leader that copied `last` had already deleted the earlier records.
+    /// The replica keeps its `log_start` even if the oldest segments are missing, because an operator may
+    /// restore them. If they have expired, it moves the log start once it leads. The remote part begins later
+    /// only if the leader that uploaded `last` had already deleted the earlier records.
     pub fn head_of(
         log: &Lineage,
         log_start: Offset,

@@ -1,4 +1,4 @@
-//! The segments of one partition whose deletion its leader starts.
+//! Selects the remote segments of one partition that its leader should start deleting.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use crate::{LocalLog, Record, RemoteSegment, SegmentId, Segments};
 /// Maximum number of a partition's segments that one job deletes. The next job takes the rest.
 pub const MAX_SEGMENTS: usize = 100;
 
-/// The facts with which a leader looks for segments to delete.
+/// The inputs from which a leader selects segments to delete.
 pub struct Sweep<'a> {
     /// The partition's remote segments.
     pub segments: &'a Segments,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// An unfinished copy that began before this time counts as failed.
+    /// An unfinished upload that began before this time is considered failed.
     pub abandoned_before: Millis,
-    /// True if the leader has found the objects of an unfinished copy whole.
+    /// Tells whether the leader has verified that the objects of an unfinished upload are intact.
     pub is_whole: &'a dyn Fn(SegmentId) -> bool,
 }
 
@@ -30,12 +30,13 @@ pub struct Expiry {
     pub obsolete: Vec<Arc<RemoteSegment>>,
 }
 
-/// The work for a partition that is not tiered any more.
+/// The cleanup to do for a partition that is no longer tiered.
 pub struct Leftovers {
-    /// True if the topic's settings are the only reason, so the broker must confirm its metadata first. The
-    /// log start then moves to the local start. Otherwise the log has given up the segments before.
+    /// True if the topic's settings are the only reason for the deletion. The broker must then confirm that
+    /// its metadata is current, and move the log start to the local start. If false, the log already does not
+    /// need the segments.
     pub is_by_consent: bool,
-    /// True if remote records stay for lack of consent.
+    /// True if remote records are kept because the topic's settings do not allow deleting them.
     pub are_kept: bool,
     /// The segments to delete once the log start is on disk.
     pub obsolete: Vec<Arc<RemoteSegment>>,
@@ -64,10 +65,11 @@ impl Sweep<'_> {
         Expiry { log_start, obsolete }
     }
 
-    /// Decides about a partition that is not tiered any more.
+    /// Decides what to delete for a partition that is no longer tiered.
     ///
-    /// Outdated metadata can lack `remote.storage.enable=true`. So only `remote.log.delete.on.disable=true`
-    /// is a consent to delete. Without it, segments go only when the log start has passed them.
+    /// The absence of `remote.storage.enable=true` is not enough, because the metadata may be outdated. Only
+    /// `remote.log.delete.on.disable=true` gives consent to delete. Without it, segments are deleted only
+    /// once the log start has passed them.
     pub fn leftovers(&self, log: &Lineage, has_consent: bool) -> Leftovers {
         if !has_consent {
             let are_kept = self.segments.ending_after(log.log_start).next().is_some();
@@ -78,7 +80,7 @@ impl Sweep<'_> {
         Leftovers { is_by_consent, are_kept: false, obsolete }
     }
 
-    /// Returns [`Segments::obsolete`] without the whole copies that must stay.
+    /// Returns [`Segments::obsolete`] without the intact unfinished uploads that must be kept.
     fn obsolete(&self, log: &Lineage) -> Vec<Arc<RemoteSegment>> {
         let all = self.segments.obsolete(log, self.leader_epoch, self.abandoned_before);
         let is_spared =

@@ -1,7 +1,8 @@
-//! The fate of a whole topic's objects.
+//! Decides what happens to the objects of a deleted or missing topic.
 //!
-//! A topic that is brought back keeps its id, and gets higher epochs. So an epoch tells which of its
-//! deletions a piece of evidence belongs to.
+//! The progress of a deletion is recorded in notices, which are small objects next to the topic's
+//! description. A topic can be undeleted and deleted again. It keeps its id when that happens, but gets
+//! higher leader epochs, so the epoch in a notice or in the metadata tells which deletion it refers to.
 
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Millis, TopicId};
@@ -9,17 +10,18 @@ use ottla_types::{LeaderEpoch, Millis, TopicId};
 use super::Grace;
 use crate::description;
 
-/// Number of epochs that a returning topic skips. Clients may have seen later epochs than the bucket has.
+/// Number of leader epochs that an undeleted topic skips, because clients may have seen later epochs than the
+/// bucket records.
 const SKIPPED_EPOCHS: LeaderEpoch = 100_000;
 
-/// A small object beside a topic's description. Its text is an epoch.
+/// The kind of a notice, which is a small object next to a topic's description that contains an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoticeKind {
     /// The topic is deleted. The grace period begins with this object.
     Deleted,
     /// The deletion of the topic's objects may have begun.
     Purged,
-    /// The topic is brought back. All evidence with a lower epoch is void.
+    /// The topic was undeleted. Any evidence of a deletion with a lower epoch no longer counts.
     Undeleted,
 }
 
@@ -27,7 +29,7 @@ impl NoticeKind {
     /// All kinds.
     pub const ALL: [Self; 3] = [Self::Deleted, Self::Purged, Self::Undeleted];
 
-    /// Returns the end of the object's name, after the topic id and a dot.
+    /// Returns the suffix of the object's name, which follows the topic id and a dot.
     pub fn extension(self) -> &'static str {
         match self {
             Self::Deleted => "deleted",
@@ -36,7 +38,7 @@ impl NoticeKind {
         }
     }
 
-    /// Returns the whole name of the object.
+    /// Returns the full name of the object.
     pub fn object(self, prefix: &str, topic: TopicId) -> String {
         format!("{}{topic}.{}", description::directory(prefix), self.extension())
     }
@@ -45,7 +47,7 @@ impl NoticeKind {
 /// The contents of a notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// The topic's last epoch before its deletion, or its first epoch after its return.
+    /// The topic's last epoch before its deletion, or its first epoch after being undeleted.
     pub epoch: LeaderEpoch,
     /// The store's clock when the object was written.
     pub at: Millis,
@@ -62,12 +64,12 @@ pub struct Notices {
     pub undeleted: Option<Notice>,
 }
 
-/// A topic in a broker's metadata, which may be outdated.
+/// What a broker's metadata, which may be outdated, says about a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// The metadata has the topic.
     Exists,
-    /// The broker has applied the deletion of the topic, whose last epoch this was.
+    /// The broker has applied the deletion of the topic, which had this last leader epoch.
     Removed(LeaderEpoch),
     /// The metadata says nothing about the topic.
     Unknown,
@@ -88,20 +90,22 @@ impl Presence {
 pub enum Fate {
     /// The topic is in use.
     Keep,
-    /// The topic is in use, so the notices of its deletion must go.
+    /// The topic is in use, so the notices of its deletion must be removed.
     Withdraw,
-    /// The topic is missing without evidence of a deletion. Its objects wait for an operator.
+    /// The topic is missing, but there is no evidence of a deletion. Its objects are kept until an operator
+    /// decides.
     Orphaned,
     /// The broker writes this notice, reads all notices, and decides again.
     Write(NoticeKind, LeaderEpoch),
-    /// The grace period runs, since this time of the store.
+    /// The grace period is running. It began at this time, by the store's clock.
     Wait(Millis),
     /// The broker deletes the objects.
     Purge,
 }
 
 impl Fate {
-    /// True if this decision needs no new look at the `listed` notices, as long as the presence is the same.
+    /// True if this decision remains valid without reading the `listed` notices again, provided that the
+    /// topic's presence has not changed.
     pub fn still_holds(self, listed: &[NoticeKind], grace: Grace) -> bool {
         match self {
             Self::Wait(since) => listed == [NoticeKind::Deleted] && !grace.is_over(since),
@@ -112,12 +116,12 @@ impl Fate {
 }
 
 impl Notices {
-    /// Returns the lowest epoch of evidence that is not void.
+    /// Returns the lowest epoch at which evidence of a deletion still counts.
     pub fn first_valid_epoch(&self) -> LeaderEpoch {
         self.undeleted.map_or(0, |notice| notice.epoch)
     }
 
-    /// Returns the notice of the deletion, unless it is void.
+    /// Returns the notice of the deletion, unless the topic was undeleted since.
     pub fn deletion(&self) -> Option<Notice> {
         self.deleted.filter(|notice| notice.epoch >= self.first_valid_epoch())
     }
@@ -127,12 +131,13 @@ impl Notices {
         self.purged.is_some_and(|notice| notice.epoch >= self.first_valid_epoch())
     }
 
-    /// True if the topic is deleted, and was not brought back.
+    /// True if the topic was deleted and has not been undeleted.
     pub fn is_deleted(&self) -> bool {
         self.deletion().is_some() || self.is_purged()
     }
 
-    /// Returns the epoch with which the topic returns. `known` is an epoch that the topic has had.
+    /// Returns the leader epoch with which the topic is undeleted. `known` is an epoch that the topic has
+    /// had.
     pub fn epoch_of_return(&self, known: LeaderEpoch) -> LeaderEpoch {
         let all = [self.deleted, self.purged, self.undeleted].into_iter().flatten();
         all.map(|notice| notice.epoch).fold(known, LeaderEpoch::max).saturating_add(SKIPPED_EPOCHS)

@@ -1,4 +1,5 @@
-//! The rules whose failure loses or hides records. Unlike golden files, no command writes these answers anew.
+//! Tests of the rules whose violation would lose or hide records. They are not golden files, so that no
+//! command can regenerate their expected results.
 
 use std::ops::Range;
 
@@ -44,7 +45,7 @@ fn retained_start(segments: &Segments, lineage: &Lineage, limits: RetentionLimit
     segments.retained_start(&log, limits, Millis(1_000))
 }
 
-/// Returns the ids of the obsolete segments, long after all copies began.
+/// Returns the ids of the obsolete segments, long after all uploads began.
 fn obsolete(segments: &Segments, log: &Lineage, epoch: LeaderEpoch) -> Vec<u128> {
     let all = segments.obsolete(log, epoch, Millis(1_000));
     all.iter().map(|(segment, _)| segment.id.0.as_u128()).collect()
@@ -161,8 +162,8 @@ fn sweeps_a_copy_only_when_others_have_its_records() {
 
 #[test]
 fn keeps_a_started_copy_when_it_has_other_records() {
-    // The leader of epoch 3 was elected uncleanly, and copies records of epoch 1 that the leader of epoch 2
-    // lacks. That leader still runs, and has not read the end of the copy yet.
+    // The leader of epoch 3 was elected uncleanly, and uploads records of epoch 1 that the leader of epoch 2
+    // lacks. The latter is still running, and has not yet read that the upload has finished.
     let segments = remote(&[(0..20, &[(1, 0), (2, 10)], &[CopyFinished]), (10..20, &[(1, 10)], &[])]);
     assert!(obsolete(&segments, &log(0, 0, &[(1, 0), (2, 10)]), 2).is_empty());
 }

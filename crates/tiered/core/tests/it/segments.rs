@@ -26,7 +26,7 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 pub(crate) const PARTITION: TopicPartitionId =
     TopicPartitionId { topic: TopicId(Uuid::from_u128(7)), partition: 0 };
 
-/// Returns a segment of ten bytes. Its records and its copy are from the time 0.
+/// Returns a segment of ten bytes, whose records and upload have the time 0.
 pub(crate) fn segment(id: u128, offsets: Range<Offset>, epochs: &[(LeaderEpoch, Offset)]) -> RemoteSegment {
     RemoteSegment {
         id: SegmentId(Uuid::from_u128(id)),
@@ -74,7 +74,7 @@ impl Runner for Script {
 }
 
 impl Script {
-    /// Changes the catalog or the log. False if the command is a question.
+    /// Runs a command that changes the catalog or the log. Returns false if the command is a query.
     fn change(
         &mut self,
         name: &str,
@@ -116,7 +116,7 @@ impl Script {
         Ok(true)
     }
 
-    /// Answers a question.
+    /// Runs a query.
     fn ask(
         &self,
         name: &str,

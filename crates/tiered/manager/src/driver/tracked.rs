@@ -15,7 +15,8 @@ use crate::{
     shared::{JobContext, Measured, local},
 };
 
-/// Greatest age in ms that is believed of a timestamp, unless `ottla.remote.copy.max.delay.ms` is greater.
+/// Upper bound in ms for a waiting time that is derived from a record timestamp, unless
+/// `ottla.remote.copy.max.delay.ms` is greater.
 const MAX_INHERITED_MS: i64 = 7 * 24 * 3_600_000;
 
 /// A partition has at most one job of each kind.
@@ -32,7 +33,7 @@ impl JobKind {
     /// Returns the name for log lines.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Copy => "Copying to the bucket",
+            Self::Copy => "Uploading to the bucket",
             Self::Expiry => "Deleting from the bucket",
             Self::Scrub => "Comparing the catalog with the bucket",
         }
@@ -61,11 +62,12 @@ pub(super) struct Job {
     pub(super) stage: Stage,
     /// Number of failures in a row.
     pub(super) failures: u32,
-    /// End of the pause after a failure.
+    /// End of the backoff after a failure.
     pub(super) not_before: Millis,
 }
 
-/// Leader epoch, number of segments, log start and local log start. A change may bring work.
+/// Leader epoch, number of segments, log start and local log start. When any of them changes, there may be
+/// new work.
 type Shape = (LeaderEpoch, usize, Offset, Offset);
 
 /// A tiered replica. All times are monotonic.
@@ -74,19 +76,22 @@ pub(super) struct Tracked {
     /// False if the replica is removed, or not tiered any more.
     pub(super) is_hosted: bool,
     pub(super) next_look: Millis,
-    /// By [`JobKind`].
+    /// Indexed by [`JobKind`].
     pub(super) jobs: [Job; JobKind::ALL.len()],
-    /// Time since which a copy has been due without a break. The copy may wait for a transaction.
+    /// Time since which an upload has been continuously due, including any time that it waits for a
+    /// transaction.
     pub(super) behind_since: Option<Millis>,
     /// `None` while this broker does not lead.
     shape: Option<Shape>,
-    /// The last stable offset that lets the next copy begin, while the log has not reached it.
+    /// The offset that the last stable offset must reach before the next upload can begin. `None` once it
+    /// has.
     awaited_stable: Option<Offset>,
     /// The log end, while the active segment is empty.
     empty_at: Option<Offset>,
-    /// Time at which each uncopied segment was first seen with records, by base offset.
+    /// Time at which each segment that is not uploaded yet was first seen with records, by base offset.
     first_seen: BTreeMap<Offset, Millis>,
-    /// True if the last look has noted the uncopied segments. Otherwise their records are inherited.
+    /// True if the last evaluation has updated `first_seen`. Otherwise the waiting records are inherited from
+    /// an earlier leader, and their age is estimated from their timestamps.
     has_noted: bool,
 }
 
@@ -106,17 +111,17 @@ impl Tracked {
         }
     }
 
-    /// True if a job waits or runs.
+    /// True if a job is queued or running.
     pub(super) fn has_jobs(&self) -> bool {
         self.jobs.iter().any(|job| job.stage != Stage::Idle)
     }
 
-    /// Returns the last stable offset, if the next copy waits for it.
+    /// Returns the last stable offset, if the next upload is waiting for it to advance.
     pub(super) fn unstable_from(&self) -> Option<Offset> {
         self.awaited_stable.map(|_| self.replica.view().last_stable_offset)
     }
 
-    /// Forgets the state of a leader. Jobs end by themselves.
+    /// Clears the state that only a leader needs. Any remaining jobs end by themselves.
     pub(super) fn rest(&mut self, shared: &JobContext) {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
         if self.shape.take().is_some() {
@@ -128,8 +133,8 @@ impl Tracked {
         }
     }
 
-    /// Applies the rules if the log has changed, or if it is time. Returns the kinds of the jobs that it has
-    /// queued.
+    /// Evaluates the partition if its log has changed or its next check is due. Returns the kinds of the jobs
+    /// that were queued.
     pub(super) fn look_if_due(&mut self, shared: &JobContext, now: Millis) -> Vec<JobKind> {
         let view = self.replica.view();
         let shape = Some((view.leader_epoch, self.replica.segment_count(), view.log_start, view.local_start));
@@ -154,7 +159,8 @@ impl Tracked {
             let schedule = scrub::schedule(shared, id, segments, &log, now);
             let scrubs =
                 schedule.is_due(now, config.remote.scrub_interval_ms, config.remote.task_interval_ms);
-            // Expiry would take a scrub's slow copy for a failed one, because the catalog has its records.
+            // Expiry waits for a running scrub. It would mistake the scrub's slow upload for a failed one,
+            // because other segments in the catalog hold the same records.
             let waits = schedule.has_new_gap() || self.jobs[JobKind::Scrub as usize].stage == Stage::Running;
             [copy, if waits { None } else { expiry }, scrubs.then_some(Work::Scrub)]
         });
@@ -165,7 +171,7 @@ impl Tracked {
             .collect()
     }
 
-    /// Returns the due copy and expiry, and publishes the measures.
+    /// Returns the upload and expiry work that is due, and publishes the partition's metrics.
     fn look(
         &mut self,
         shared: &JobContext,
@@ -182,7 +188,7 @@ impl Tracked {
         self.next_look = last_tick(now, interval_ms).plus(interval_ms);
         let uncopied: &[StoredSegment] =
             if tiering.copies { local.segments_from(segments.copied_end(&log.lineage)) } else { &[] };
-        // The first leader inherits nothing, even if a producer sends old timestamps.
+        // The leader of epoch 0 inherits no records, even if a producer sends old timestamps.
         if !std::mem::replace(&mut self.has_noted, tiering.copies) && log.leader_epoch > 0 {
             self.inherit(uncopied, max_delay_ms, wall, now);
         }
@@ -195,7 +201,8 @@ impl Tracked {
         let lag = if is_overdue && config.remote.copy_max_delay_is_set { CopyLag::default() } else { lag };
         let copy = match uncopied {
             [] => None,
-            // A roll waits for earlier copies. Otherwise a failing store would cause many small segments.
+            // Roll only when all earlier segments are uploaded. Otherwise a failing store would cause many
+            // small segments.
             [active] => is_overdue.then_some(Work::Roll(active.base)),
             _ => segments.next_copy(&local, lag, wall).map(Work::Copy),
         };
@@ -216,7 +223,8 @@ impl Tracked {
         [copy, (log_start > log.lineage.log_start || !obsolete.is_empty()).then_some(Work::Expire)]
     }
 
-    /// Takes the waiting times from the segments' first records, so that an election does not restart them.
+    /// Estimates the waiting times from the timestamps of the segments' first records, so that an election
+    /// does not reset them.
     fn inherit(&mut self, uncopied: &[StoredSegment], max_delay_ms: i64, wall: Millis, now: Millis) {
         let first_timestamps = self.replica.first_timestamps();
         let seen = |one: &StoredSegment| {
@@ -226,7 +234,8 @@ impl Tracked {
         self.first_seen = uncopied.iter().map(seen).collect();
     }
 
-    /// Notes the waiting times of the uncopied segments, and the offsets at which they need another look.
+    /// Records when each waiting segment was first seen, and the offsets at which the partition must be
+    /// evaluated again.
     fn note(&mut self, uncopied: &[StoredSegment], log: &LeaderLog, now: Millis) {
         let log_end = log.lineage.log_end;
         let filled = uncopied.iter().map(|segment| segment.base).filter(|base| *base < log_end);
@@ -237,7 +246,8 @@ impl Tracked {
             uncopied.get(1).map(|next| next.base).filter(|end| *end > log.last_stable_offset);
     }
 
-    /// Queues work, unless a job of its kind waits, runs or pauses. True if it has queued the work.
+    /// Queues work, unless a job of its kind is queued, running or backing off. Returns true if the work was
+    /// queued.
     fn queue(&mut self, kind: JobKind, epoch: LeaderEpoch, work: Option<Work>, now: Millis) -> bool {
         let job = &mut self.jobs[kind as usize];
         match work {
@@ -253,8 +263,8 @@ impl Tracked {
     }
 }
 
-/// Returns the time in ms since the first record of an inherited segment. Producers choose the timestamps. A
-/// segment counts as overdue if its timestamp is missing or in the future.
+/// Returns the age in ms of the first record of an inherited segment. Timestamps are chosen by producers, so
+/// the age is capped, and a segment counts as overdue if its timestamp is missing or in the future.
 fn inherited_ms(first: Option<Millis>, wall: Millis, max_delay_ms: i64) -> i64 {
     let age = first.map(|first| wall.0.saturating_sub(first.0)).filter(|age| *age >= 0);
     age.unwrap_or(max_delay_ms).clamp(0, MAX_INHERITED_MS.max(max_delay_ms))

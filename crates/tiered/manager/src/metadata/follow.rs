@@ -19,7 +19,7 @@ use super::{
     sources::{Read, Source, Wanted},
 };
 
-/// Pause after a read that has neither waited nor brought a partition closer to its end.
+/// Pause after a read that returned at once without making progress, to avoid a busy loop.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Subscriber for MetadataLog {
@@ -61,7 +61,8 @@ impl Subscriber for MetadataLog {
             if got_ready {
                 self.wake_replicas();
             }
-            // An error causes a backoff, which must not slow down the partitions that are catching up.
+            // Returning an error causes a backoff, so continue instead while other partitions are still
+            // catching up.
             if result.is_ok() || !has_moved {
                 return result;
             }
@@ -71,7 +72,8 @@ impl Subscriber for MetadataLog {
 }
 
 impl MetadataLog {
-    /// Prepares the state for a topic with `count` partitions. Drops the facts of an earlier topic.
+    /// Prepares the state for a topic with `count` partitions. Drops the catalogs if the topic's id or
+    /// partition count has changed.
     fn adopt(&self, topic: TopicId, count: usize) {
         let before = self.followed();
         if (before.topic, before.parts.len()) == (topic, count) {
@@ -79,7 +81,7 @@ impl MetadataLog {
         }
         if !before.parts.is_empty() {
             error!(
-                "{REMOTE_METADATA_TOPIC} was deleted, or has got more partitions. Earlier remote segments \
+                "{REMOTE_METADATA_TOPIC} was deleted, or partitions were added. Earlier remote segments \
                  cannot be found any more. Their objects stay in the bucket"
             );
         }
@@ -99,7 +101,7 @@ impl MetadataLog {
             Read::Restart(next) => {
                 let position = Position { next, epoch: -1 };
                 if position == from && !followed.part(index).read().is_unverified {
-                    return Err(format!("partition {index} refuses its first offset. Check its leader"));
+                    return Err(format!("partition {index} rejects its log start offset. Check its leader"));
                 }
                 // A later start only means that the leader has trimmed the topic.
                 if next <= from.next {
@@ -122,14 +124,14 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Drops the facts of a partition, which is then read from `position`.
+    /// Resets the catalog of a partition, which is then read from `position`.
     fn restart(&self, followed: &Followed, index: i32, position: Position) {
         self.resets.fetch_add(1, Ordering::SeqCst);
         *followed.part(index).write() = Part { position, ..Part::default() };
     }
 
-    /// Compares a snapshot with the `first` batch of a read, and drops a snapshot of another history. True if
-    /// the read continues the partition's facts.
+    /// Compares the last batch of a loaded snapshot with the `first` batch of a read, and drops the snapshot
+    /// if they differ. Returns true if the read can be applied to the partition's catalog.
     fn verify_snapshot(
         &self,
         followed: &Followed,
@@ -142,7 +144,8 @@ impl MetadataLog {
             part.is_unverified = false;
             return true;
         }
-        // A full response has no batches for its last partitions.
+        // A response that reached its size limit has no batches for its last partitions, which is not a
+        // mismatch.
         let is_left_out = first.is_none() && high_watermark >= part.position.next;
         drop(part);
         if !is_left_out {

@@ -1,4 +1,5 @@
-//! Trims a partition of the topic although it has old segments, by writing their facts again (docs/adr/0043).
+//! Trims a partition of `__remote_log_metadata` whose oldest records are still needed for long-lived
+//! segments, by first writing those records again at its end (docs/adr/0043). [`Rewrite`] has the rules.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,9 +13,10 @@ use tracing::{debug, info};
 
 use super::{Followed, MetadataLog, Part, TIMEOUT_MS};
 
-/// Number of facts in one batch. Further ones go into the next batch.
+/// Maximum number of catalog items, mostly segments, that one batch rewrites.
 const FACTS_PER_BATCH: usize = 200;
-/// Longest time for one batch. Then the rewrite ends, and begins anew after the next snapshot.
+/// Timeout for writing one batch. If it expires, the rewrite is abandoned, and starts again after the next
+/// snapshot.
 const PATIENCE: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 
 /// A partition of the topic that this broker leads.
@@ -38,7 +40,7 @@ impl Part {
 }
 
 impl MetadataLog {
-    /// Rewrites and trims a partition that this broker leads, if most of its records are of no use.
+    /// Rewrites and trims a partition that this broker leads, if most of its records are obsolete.
     pub(super) async fn rewrite_if_due(
         &self,
         followed: &Followed,
@@ -51,7 +53,7 @@ impl MetadataLog {
         let Some((rewrite, start)) = block_in_place(|| self.plan_rewrite(&led, new_id)) else { return };
         match self.rewrite(&led, rewrite, start).await {
             Ok(()) => {
-                info!("Wrote the segments of {} again, and trimmed it to offset {start}", led.replica.name())
+                info!("Rewrote the live records of {}, and trimmed it to offset {start}", led.replica.name())
             }
             Err(error) => debug!("{} is not trimmed to offset {start}: {error}", led.replica.name()),
         }
@@ -96,7 +98,7 @@ impl MetadataLog {
         }
     }
 
-    /// Appends the next batch, unless all its segments are deleted by now. Waits for the disk.
+    /// Appends the next batch, unless all its segments have been deleted in the meantime. Blocks on disk I/O.
     fn append_step(&self, led: &Led<'_>, rewrite: &Rewrite) -> Result<Option<Ticket>, ErrorCode> {
         let part = led.part.read();
         if !part.applied().mirrors(led.epoch) {

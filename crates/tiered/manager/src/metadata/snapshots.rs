@@ -1,6 +1,8 @@
-//! Keeps a start short: stores snapshots of the catalogs, and trims the topic (docs/adr/0043).
+//! Keeps startup fast by storing snapshots of the catalogs and trimming `__remote_log_metadata`
+//! (docs/adr/0043).
 //!
-//! A snapshot is only a cache. So it is not synced, and a broker that cannot use it reads the topic.
+//! A snapshot is only a cache, so it is not synced to disk. A broker that cannot use it reads the topic
+//! instead.
 
 use std::{
     fs,
@@ -18,23 +20,25 @@ use tracing::{debug, info, warn};
 
 use super::{Followed, MetadataLog, Part, Position};
 
-/// Shortest time between two searches for due snapshots.
+/// Shortest time between two checks for due snapshots.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Number of new records below which a partition gets no new snapshot. A start reads so few records quickly.
+/// Minimum number of new records for a new snapshot. Fewer than this are quick to read at startup.
 const MIN_RECORDS: usize = 200;
 
-/// A snapshot is due after one new record for this number of segments. That limits the written bytes per
-/// record, and the records that a start reads.
+/// A snapshot is due once there is one new record for this number of segments in the catalog. The ratio
+/// limits both the bytes written per record and the number of records to read at startup.
 const SEGMENTS_PER_RECORD: usize = 16;
 
-/// First capacity in bytes of a snapshot's buffer. Unused pages cost no memory. glibc always returns such a
-/// large buffer to the system, but keeps a smaller one for each thread.
+/// Initial capacity in bytes of a snapshot's buffer. It is this large because glibc always returns such an
+/// allocation to the operating system, whereas it keeps a smaller one cached for each thread. Untouched pages
+/// cost no memory.
 const BUFFER_BYTES: usize = 33 << 20;
 
 impl Part {
     fn is_snapshot_due(&self) -> bool {
-        // A snapshot must have only facts of the topic.
+        // A snapshot must contain only what the topic says, so wait until all anticipated deletions are
+        // confirmed.
         self.is_ready
             && self.unconfirmed.is_empty()
             && self.unsaved >= MIN_RECORDS
@@ -43,7 +47,7 @@ impl Part {
 }
 
 impl MetadataLog {
-    /// Returns the state of a topic with `count` partitions, as far as snapshots have it. Waits for the disk.
+    /// Loads the available snapshots of a topic with `count` partitions. Blocks on disk I/O.
     pub(super) fn load_all(&self, topic: TopicId, count: usize) -> Followed {
         let count = i32::try_from(count).unwrap_or(i32::MAX);
         let load = |partition| self.load(TopicPartitionId { topic, partition }, count).unwrap_or_default();
@@ -94,7 +98,7 @@ impl MetadataLog {
                 if let Ok(Err(reason)) = spawn_blocking(move || log.save(&saved, index)).await
                     && trouble.warns(self.clock.ticks())
                 {
-                    warn!("{reason}. The next start reads more of {REMOTE_METADATA_TOPIC}. Check the disk");
+                    warn!("{reason}. The next startup reads more of {REMOTE_METADATA_TOPIC}. Check the disk");
                 }
                 Box::pin(self.rewrite_if_due(&followed, index, new_id)).await;
             }
@@ -104,7 +108,7 @@ impl MetadataLog {
         }
     }
 
-    /// Stores the snapshot of one partition, and trims that partition. Waits for the disk.
+    /// Stores the snapshot of one partition, and trims that partition. Blocks on disk I/O.
     fn save(&self, followed: &Followed, index: i32) -> Result<(), String> {
         let mut part = followed.part(index).write();
         let (true, Some(last)) = (part.is_snapshot_due(), part.last) else { return Ok(()) };
@@ -137,8 +141,8 @@ impl MetadataLog {
         }
     }
 
-    /// Returns the path of a snapshot, in the first log dir that works. Kafka ignores unknown files there,
-    /// but refuses unknown directories.
+    /// Returns the path of a snapshot, directly in the first healthy log directory. It is not in a
+    /// subdirectory, because Kafka ignores unknown files there but refuses unknown directories.
     fn snapshot_path(&self, index: i32) -> Option<PathBuf> {
         let mut dirs = self.replicas.dir_status().into_iter();
         let dir = dirs.find(|dir| !dir.hangs && !self.replicas.is_dir_offline(&dir.path))?;

@@ -16,19 +16,19 @@ use ottla_types::{
 
 use super::{MetadataLog, explain};
 
-/// Longest wait for new records, in ms. Then the leader is asked again.
+/// Longest time in ms that one read waits for new records.
 const WAIT_MS: u16 = 5_000;
 
-/// Longest time for an answer of another broker, with its wait. Then the read fails.
+/// Timeout for another broker's response, including its wait for records.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Maximum bytes of one partition in one read. The next read brings the rest.
+/// Maximum number of bytes that one read returns for one partition.
 const PARTITION_BYTES: i32 = 128 << 10;
 
-/// Maximum bytes of all partitions in one read. The next read brings the rest.
+/// Maximum number of bytes that one read returns in total.
 const RESPONSE_BYTES: i32 = 512 << 10;
 
-/// A partition to read.
+/// A partition to read, and the position to read it from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) index: i32,
@@ -52,7 +52,7 @@ pub(crate) struct Source {
     topic: TopicId,
     leader: NodeId,
     replicas: Arc<ReplicaManager>,
-    /// A client for these reads only, because they wait.
+    /// A dedicated client, because these reads are long polls.
     client: Client,
 }
 
@@ -63,8 +63,8 @@ impl Source {
         Self { indexes, topic, leader, replicas: log.replicas.clone(), client }
     }
 
-    /// Returns the results for the first partitions of `wanted`, or for all. If the caller `may_wait`, waits
-    /// for records or errors.
+    /// Reads the partitions in `wanted`, and returns their results in order. If the size limit is reached,
+    /// the last partitions may have no result. With `may_wait`, waits until there are records or errors.
     ///
     /// # Errors
     /// The reason why the leader does not answer, with the remedy.
@@ -158,7 +158,8 @@ impl Source {
         }
     }
 
-    /// Requests the first offset of a partition. Kafka's Fetch does not name it after an error.
+    /// Requests the log start offset of a partition, which Kafka's Fetch response does not include after an
+    /// error.
     async fn log_start(&self, index: i32) -> Result<Offset, ErrorCode> {
         let at = TopicPartition::new(REMOTE_METADATA_TOPIC, index);
         let start = self.client.offsets_at(vec![(at.clone(), self.leader)], Spec::EARLIEST).await[&at]?;

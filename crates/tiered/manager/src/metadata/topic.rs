@@ -14,7 +14,8 @@ use ottla_types::REMOTE_METADATA_TOPIC;
 
 use super::MetadataLog;
 
-/// Size of the topic's segments in bytes. Trimming frees the disk only in whole segments.
+/// Size of the topic's segments in bytes. It is small because trimming frees disk space only in whole
+/// segments.
 const SEGMENT_BYTES: u32 = 8 << 20;
 
 const CREATION_REMEDY: &str = "Tiered storage waits for it. Start all brokers, or lower \
@@ -23,7 +24,7 @@ const CREATION_REMEDY: &str = "Tiered storage waits for it. Start all brokers, o
     principal";
 
 impl MetadataLog {
-    /// Reports that a tiered partition waits for its facts. The topic is then created if it is missing.
+    /// Signals that a tiered partition needs the topic, which is then created if it is missing.
     pub(crate) fn want_topic(&self) {
         self.wants_topic.notify_one();
     }

@@ -1,4 +1,4 @@
-//! Reads `ottla-owner/`.
+//! Reads the claims and heartbeats in the bucket's `ottla-owner/` directory.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,7 +17,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Lists the directory again. Claims never change, so only new and damaged ones are read.
+    /// Lists the directory again. Claims never change, so only new and corrupt ones are read.
     pub(super) async fn refresh(&mut self, bucket: &Bucket) -> Result<(), BucketError> {
         let mut new = Self::default();
         for listed in bucket.list(&Object::directory(bucket.prefix())).await? {
@@ -35,7 +35,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Returns the store's time of the restore that has made the owner.
+    /// Returns the store's time of the restore that created the owning cluster, if there was one.
     pub(super) fn restored_at(&self) -> Option<Millis> {
         self.find(Object::Claim(self.claims.restore_of_owner()?)).map(|listed| listed.modified)
     }
@@ -45,8 +45,8 @@ impl Directory {
     }
 }
 
-/// Reads an object. A missing or oversized one gives no bytes, which is no valid claim or heartbeat.
-/// Fails if its format is newer.
+/// Reads an object. A missing or oversized one is returned as empty, so that it fails to parse as a claim or
+/// heartbeat. Fails if the object has a newer format.
 pub(super) async fn read(bucket: &Bucket, object: Object) -> Result<Bytes, BucketError> {
     let name = object.name(bucket.prefix());
     match bucket.get(&name, MAX_OBJECT_BYTES).await {
@@ -59,7 +59,7 @@ pub(super) async fn read(bucket: &Bucket, object: Object) -> Result<Bytes, Bucke
 /// Reads all claims of a bucket.
 ///
 /// # Errors
-/// A text with the remedy, if the store fails.
+/// A message with the remedy, if the store fails.
 pub fn read_claims(bucket: &Bucket) -> BoxFuture<'_, Result<Claims, String>> {
     Box::pin(async {
         let mut directory = Directory::default();

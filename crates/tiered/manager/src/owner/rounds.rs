@@ -27,14 +27,15 @@ use super::{
 };
 use crate::{Counts, metadata::MetadataLog};
 
-/// Number of partitions whose last segments are looked for in a bucket without an owner. Others are skipped.
+/// Maximum number of partitions whose last segment is looked up before this cluster claims a bucket that has
+/// no owner.
 const SAMPLES: usize = 16;
 
 /// Shortest time between two rounds. Confirmations within it share a round.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Shortest time in ms before a change of configs causes a heartbeat. Google Cloud Storage allows one write
-/// per second to an object.
+/// Minimum time in ms between the previous heartbeat and one that a config change triggers. Google Cloud
+/// Storage allows only one write per second to an object.
 const AFTER_CONFIGS_MS: i64 = 1000;
 
 /// The parts of the broker that the rounds use.
@@ -55,7 +56,7 @@ struct Rounds<'a> {
     heartbeat: Heartbeat,
     /// The configs whose checksum that heartbeat has.
     configs: Arc<Configs>,
-    /// The generation of that heartbeat, and the watch of its object.
+    /// The generation of that heartbeat, and the clone detection for its object.
     watch: Option<(Generation, CloneWatch)>,
     /// Monotonic time at which that heartbeat began. `None` if it has failed.
     written: Option<Millis>,
@@ -100,7 +101,8 @@ pub(crate) async fn run(parts: &RoundParts<'_>, process: u64) {
 }
 
 impl Rounds<'_> {
-    /// Reads the claims after the heartbeat. So a takeover sees the heartbeat, or this broker sees its claim.
+    /// Runs one round. The claims are read after the heartbeat is written, so that either a concurrent
+    /// takeover sees the heartbeat, or this broker sees its claim.
     async fn round(&mut self) -> Result<Verdict, BucketError> {
         let bucket = self.parts.bucket;
         let Some(identity) = self.parts.owner.identity() else { return Ok(Verdict::Waits) };
@@ -138,7 +140,8 @@ impl Rounds<'_> {
         }
     }
 
-    /// Writes the first claim. Returns the obstacle, if this may be another store than the catalog's.
+    /// Writes the first claim of a bucket that has no owner. Returns a verdict instead if this may not be the
+    /// store that holds the catalog's segments.
     async fn claim_unowned(&mut self, identity: &Identity) -> Result<Option<Verdict>, BucketError> {
         let RoundParts { bucket, metadata, .. } = *self.parts;
         if !metadata.is_read(identity.incarnation) {
@@ -171,7 +174,8 @@ impl Rounds<'_> {
         Ok(None)
     }
 
-    /// True if a replica has lost records that may be in a bucket. The catalog may be lost with them.
+    /// True if a replica has lost records that may be in a bucket. The catalog may have been lost along with
+    /// them, so an empty catalog proves nothing.
     fn has_lost_records(&self) -> bool {
         let mut has_loss = false;
         self.parts.replicas.each(|replica| {
@@ -202,10 +206,10 @@ impl Rounds<'_> {
         let found = Heartbeat::decode(&directory::read(bucket, object).await?);
         let image = self.parts.image.get();
         self.advance(&image);
-        // A running clone has its own metadata log, whose offsets say nothing about this one.
+        // Ignore the heartbeat of a running clone, which has its own metadata log with unrelated offsets.
         let earlier = found.filter(|found| watch.is_none() || found.process == self.heartbeat.process);
         if earlier.is_some_and(|earlier| self.heartbeat.went_back_from(&earlier, image.configs_offset)) {
-            // The hold comes first, because the next write destroys the evidence.
+            // Write the hold first, because the new heartbeat overwrites the evidence of the rollback.
             bucket.put(&Object::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
         }
         let mut watch =
@@ -217,7 +221,7 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// Makes the next heartbeat. Each image of this process has the process's own registration.
+    /// Prepares the next heartbeat. Every image that this process sees includes its own broker registration.
     fn advance(&mut self, image: &Image) {
         if !Arc::ptr_eq(&image.configs, &self.configs) {
             self.heartbeat.configs = block_in_place(|| checksum(&image.configs));
@@ -242,14 +246,14 @@ impl Rounds<'_> {
         self.written.map_or(Millis(0), |written| written.plus(pause_ms))
     }
 
-    /// Waits until the next round is due without a caller.
+    /// Waits until the next periodic round is due.
     async fn pause(&self, verdict: &Verdict, mut catalogs: Receiver<()>) {
         let interval = millis(self.interval_ms());
         let mut images = self.parts.image.watch();
         match verdict {
             Verdict::Begins => {}
             Verdict::Waits => _ = timeout(interval, catalogs.changed()).await,
-            // One failed request must not look like a stopped broker.
+            // Retry early, so that one failed request does not make this broker look stopped.
             Verdict::Failed(_) => sleep(interval / 4).await,
             Verdict::Refused(_) => sleep(interval).await,
             Verdict::Owns(_) => {
@@ -260,7 +264,8 @@ impl Rounds<'_> {
         }
     }
 
-    /// Sets the metrics, and logs problems and their ends. The callers log failures of the store.
+    /// Updates the metrics, and logs when a problem begins or ends. Failures of the store are logged by the
+    /// callers.
     fn report(&self, verdict: &Verdict) {
         let RoundParts { bucket, counts, clock, .. } = *self.parts;
         match verdict {
@@ -268,7 +273,7 @@ impl Rounds<'_> {
             Verdict::Refused(reason) => {
                 counts.not_owner.set(1);
                 if self.refused.warns(clock.ticks()) {
-                    warn!("This broker copies, offloads and deletes nothing in {bucket}: {reason}");
+                    warn!("This broker will not upload, offload or delete segments in {bucket}: {reason}");
                 }
             }
             Verdict::Owns(ownership) => {
@@ -279,9 +284,9 @@ impl Rounds<'_> {
                 }
                 match ownership.hold() {
                     Some(reason) if self.held.warns(clock.ticks()) => {
-                        warn!("This broker deletes nothing in {bucket}: {reason}");
+                        warn!("This broker has suspended deletions in {bucket}: {reason}");
                     }
-                    None if self.held.ends() => info!("This broker may delete in {bucket} again"),
+                    None if self.held.ends() => info!("This broker has resumed deletions in {bucket}"),
                     _ => {}
                 }
             }

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct Takeover {
     claims: Claims,
     heartbeats: BTreeMap<NodeId, Bytes>,
-    /// The store's clock at the last claim or heartbeat.
+    /// The store's time of the last claim or heartbeat.
     last_write: Option<Millis>,
 }
 
@@ -27,7 +27,7 @@ impl Takeover {
     /// Reads the claims and the owner's heartbeats.
     ///
     /// # Errors
-    /// A text with the remedy, if the store fails.
+    /// A message with the remedy, if the store fails.
     pub fn begin(bucket: &Bucket) -> BoxFuture<'_, Result<Self, String>> {
         Box::pin(async {
             let mut directory = directory::Directory::default();
@@ -45,23 +45,25 @@ impl Takeover {
         &self.claims
     }
 
-    /// True if the bucket has an owner, whose heartbeats ended before this time of the store.
+    /// True if the bucket has an owner whose last heartbeat was before `time`, by the store's clock.
     #[must_use]
     pub fn was_silent_at(&self, time: Millis) -> bool {
         self.last_write.is_some_and(|last| last < time)
     }
 
-    /// Returns the time for which the heartbeats must stay unchanged. It is at most 22 s.
+    /// Returns how long the heartbeats must stay unchanged before the owner is considered stopped. It is at
+    /// most 22 s.
     #[must_use]
     pub fn silence(&self) -> Duration {
         let times = self.heartbeats.values().map(|json| silence_ms(Heartbeat::decode(json).as_ref()));
         millis(times.max().unwrap_or(0))
     }
 
-    /// Watches the owner's heartbeats for this time, and reads them at least once.
+    /// Watches the owner's heartbeats for `time`, reading them at least once, to make sure that the owner has
+    /// stopped.
     ///
     /// # Errors
-    /// A text with the remedy: the store fails, or a heartbeat has changed since the beginning.
+    /// A message with the remedy, if the store fails or a heartbeat has changed since the takeover began.
     pub fn refuse_live_owner<'a>(
         &'a self,
         bucket: &'a Bucket,
@@ -76,7 +78,7 @@ impl Takeover {
                         self.claims.owner().map_or("a cluster".to_owned(), |one| one.identity.to_string());
                     return Err(format!(
                         "{bucket} belongs to {owner}, whose broker {node} is still running. Stop that cluster \
-                         first. To try a restore beside it, use ottla storage restore --drill"
+                         first. To test a restore while it runs, use ottla storage restore --drill"
                     ));
                 }
                 if is_last {
@@ -87,10 +89,10 @@ impl Takeover {
         })
     }
 
-    /// Returns a broker of the old owner that has written a heartbeat since the beginning.
+    /// Returns a broker of the old owner that has written a heartbeat since the takeover began.
     ///
     /// # Errors
-    /// A text with the remedy, if the store fails.
+    /// A message with the remedy, if the store fails.
     pub fn live_broker<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Result<Option<NodeId>, String>> {
         Box::pin(async {
             let now = heartbeats(bucket, self.claims.newest()).await?;
@@ -98,10 +100,11 @@ impl Takeover {
         })
     }
 
-    /// Writes the next claim, and returns its generation. The old owner confirms nothing afterwards.
+    /// Writes the next claim, and returns its generation. From then on, the old owner's confirmations fail.
     ///
     /// # Errors
-    /// A text with the remedy: the store fails, or another cluster has claimed the bucket meanwhile.
+    /// A message with the remedy, if the store fails or another cluster has claimed the bucket in the
+    /// meantime.
     pub fn fence<'a>(
         &'a self,
         bucket: &'a Bucket,

@@ -1,4 +1,8 @@
-//! Finds the aborted transactions among remote records. Their markers may be in later segments.
+//! Finds the aborted transactions that overlap a read of remote records.
+//!
+//! A segment lists an aborted transaction only if it contains the abort marker, which may come many segments
+//! after the records. If transactions are still open at the end of a read, a *walk* therefore goes through
+//! the indexes of later segments until their outcome is known or the local log begins.
 
 use std::{
     ops::Range,
@@ -15,15 +19,15 @@ use super::{
     objects::Layout,
 };
 
-/// Returns the transactions of a segment whose markers are in `offsets`.
+/// Returns the aborted transactions of a segment whose markers are in `offsets`.
 fn ending_in<'a>(layout: &'a Layout, offsets: &Range<Offset>) -> &'a [AbortedTransaction] {
     let all = &layout.indexes.aborted;
     let later = &all[all.partition_point(|one| one.last_offset < offsets.start)..];
     &later[..later.partition_point(|one| one.last_offset < offsets.end)]
 }
 
-/// Adds the transactions that begin before `end`, and whose markers are in `offsets` of a segment. True if no
-/// later marker of the log can abort a record before `end`.
+/// Adds to `out` the aborted transactions that begin before `end` and whose markers are in `offsets` of a
+/// segment. Returns true if no later marker in the log can abort a record before `end`.
 fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<AbortedTransaction>) -> bool {
     for one in ending_in(layout, offsets) {
         if one.first_offset < end {
@@ -33,13 +37,15 @@ fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<
             return true;
         }
     }
-    // The producer state is from the segment's end. It is useless if the log has diverged before that.
+    // The producer state describes the end of the segment, so it is useless if the log diverges from the
+    // segment before that point.
     let mut open = layout.indexes.producers.iter().filter_map(|(_, producer)| producer.transaction_start());
     offsets.end == layout.segment.offsets.end && offsets.end >= end && open.all(|start| start >= end)
 }
 
-/// True if the log has the segment up to its end, and the segment knows of aborts after that. A read ends
-/// there, because later copies may not know where these transactions end.
+/// True if the log contains the segment up to its end, and the segment records that transactions that are
+/// open at its end were aborted later. A read must stop there, because later remote segments may not know
+/// where these transactions end.
 pub(super) fn has_later_aborts(layout: &Layout, offsets: &Range<Offset>) -> bool {
     layout.indexes.are_open_aborted
         && offsets.end == layout.segment.offsets.end
@@ -47,8 +53,8 @@ pub(super) fn has_later_aborts(layout: &Layout, offsets: &Range<Offset>) -> bool
 }
 
 impl Caches {
-    /// Continues the walk that a read waits for, if there is one. The read must not demand its own layout
-    /// meanwhile, because that could evict the walk's.
+    /// Continues the walk that a read is waiting for, if any. Until the walk is complete, the read must not
+    /// demand its own layout, because that could evict the layout that the walk needs.
     pub(super) fn resume_walk(
         &mut self,
         segments: &Segments,
@@ -61,7 +67,7 @@ impl Caches {
         {
             let walked = self.walk(segments, log, &mut walk, key.2, now);
             self.walks.insert(key, walk, now);
-            // An error can be dropped: a read that still needs the walk meets the error again.
+            // An error can be ignored here, because a read that still needs the walk runs into it again.
             if walked.is_pending() {
                 return Poll::Pending;
             }
@@ -70,7 +76,8 @@ impl Caches {
         Poll::Ready(())
     }
 
-    /// Returns the aborted transactions among the batches whose markers are not after the local log start.
+    /// Returns the aborted transactions that overlap the gathered batches, except those whose markers come
+    /// after the local log start.
     pub(super) fn aborted(
         &mut self,
         segments: &Segments,
@@ -106,7 +113,8 @@ impl Caches {
         Poll::Ready(Ok(aborted))
     }
 
-    /// Continues a walk for the transactions that began before `end`, at most to the local log start.
+    /// Continues the walk for the transactions that began before `end`. It stops at the local log start at
+    /// the latest.
     fn walk(
         &mut self,
         segments: &Segments,

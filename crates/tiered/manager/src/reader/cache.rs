@@ -1,7 +1,11 @@
-//! Decides which downloads run, and which results stay in memory. Chunks and indexes each have such a cache.
+//! A download cache with a memory limit, which decides which downloads run and which results stay in memory.
+//! There is one for chunks and one for indexes.
 //!
-//! A *demand* comes from a reader that waits. It is queued until there is room. *Read-ahead* starts at once
-//! or not at all. A value is *spent* when its reader needs it no more.
+//! Readers together may need more than fits, and evicting a value before its reader comes back for it would
+//! waste the download. A downloaded value is therefore *protected* from eviction for a while, unless it is
+//! *spent*, which means that its reader no longer needs it. A *demand* is a download that a reader is waiting
+//! for, and is queued until there is capacity. *Read-ahead* is never queued: it starts immediately or not at
+//! all.
 
 use std::{
     cmp::Reverse,
@@ -11,49 +15,52 @@ use std::{
 
 use ottla_types::{Backoff, Millis, TopicPartitionId};
 
-/// Time in ms for which a value that waits for its reader is not evicted. Demands wait meanwhile.
+/// Time in ms for which a value that its reader has not yet consumed is protected from eviction. Demands that
+/// need its memory wait during this time.
 pub(super) const PROTECTED_MS: i64 = 15_000;
 
-/// Time in ms for which a partly read value stays protected, unless its reader is known to go on. A reader
-/// of a single record never returns.
+/// Time in ms for which a partly read value stays protected, unless its reader is known to read sequentially.
+/// It is short because a client that wanted only one record never comes back.
 const SERVED_MS: i64 = 200;
 
-/// Pause after a failed download.
+/// Backoff after a failed download.
 const BACKOFF: Backoff = Backoff::from_millis(500, 8_000);
 
-/// Time in ms after which a failure is forgotten, unless readers still ask for its download.
+/// Time in ms after which a failed download is forgotten, unless readers still request it.
 const FAILURE_IDLE_MS: i64 = 30_000;
 
-/// Minimum number of bytes that an entry counts for. This limits the number of entries.
+/// Minimum number of bytes that are charged for an entry, which limits the number of entries.
 pub(super) const MIN_ENTRY_BYTES: u64 = 64 << 10;
 
 /// Limits of a cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Limits {
-    /// Bytes of all values and running downloads. An empty cache accepts one larger download.
+    /// Maximum bytes of all values and running downloads. An empty cache accepts one download that is larger.
     pub(super) bytes: u64,
-    /// Bytes of spent values. Beyond them, a new download takes over their memory.
+    /// Maximum bytes of spent values. Above this limit, spent values are evicted so that new downloads reuse
+    /// their memory.
     pub(super) spent_bytes: u64,
-    /// Number of running downloads.
+    /// Maximum number of running downloads.
     pub(super) running: usize,
-    /// Number of queued demands. Further readers are woken when the queue has room.
+    /// Maximum number of queued demands. Further readers are turned away, and woken when the queue has space
+    /// again.
     pub(super) queued: usize,
     /// Time in ms after which an unused, spent value is freed.
     pub(super) idle_ms: i64,
-    /// The same for other values.
+    /// Time in ms after which an unused value that is not spent is freed.
     pub(super) unread_idle_ms: i64,
 }
 
-/// Kind of a failed download.
+/// The cause of a failed download.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The object is missing, short or wrong. Readers get an error.
+    /// The object is missing, truncated or corrupt. Readers get an error.
     Damage,
-    /// The store is slow or down, or refuses the request. Readers wait.
+    /// The object store is slow or down, or rejects the request. Readers wait.
     Store,
 }
 
-/// The last download has found damage.
+/// The last download found the object missing or corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Damaged;
 
@@ -61,7 +68,7 @@ pub(super) struct Damaged;
 pub(super) struct Effects<K, V, J> {
     /// Downloads to start. Each must end with [`Cache::finish`].
     pub(super) started: Vec<(K, J)>,
-    /// Partitions whose readers must ask again.
+    /// Partitions whose readers must retry.
     pub(super) woken: Vec<TopicPartitionId>,
     /// Values to drop outside of the lock.
     pub(super) evicted: Vec<V>,
@@ -90,14 +97,14 @@ struct Entry<V> {
     failures: u32,
 }
 
-/// Values `V` by keys `K`. A job `J` tells the driver how to download one.
+/// A cache of values `V` with keys `K`. A job `J` tells the driver how to download a value.
 pub(super) struct Cache<K, V, J> {
     pub(super) limits: Limits,
     pub(super) effects: Effects<K, V, J>,
     entries: BTreeMap<K, Entry<V>>,
     /// Demands with their expected bytes, oldest first.
     queue: VecDeque<(K, u64, J)>,
-    /// Partitions that have found the queue full.
+    /// Partitions whose demands were turned away because the queue was full.
     refused: BTreeSet<TopicPartitionId>,
     bytes: u64,
     spent_bytes: u64,
@@ -126,13 +133,13 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         (self.queue.len(), self.running)
     }
 
-    /// Returns the last key before `key`, and the first one from `key` on.
+    /// Returns the last key before `key`, and the first key at or after it.
     pub(super) fn keys_around(&self, key: K) -> [Option<K>; 2] {
         let entries = [self.entries.range(..key).next_back(), self.entries.range(key..).next()];
         entries.map(|entry| entry.map(|(key, _)| *key))
     }
 
-    /// Keeps a value for a reader that will return to it.
+    /// Protects a value from eviction, because its reader will come back for it.
     pub(super) fn protect(&mut self, key: K, now: Millis) {
         self.set_spent(key, false, now);
         if let Some(Entry { state: State::Ready { protected_until, .. }, .. }) = self.entries.get_mut(&key) {
@@ -140,7 +147,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         }
     }
 
-    /// Returns a value if it is there. Starts nothing.
+    /// Returns a value if it is cached, without starting a download.
     pub(super) fn peek(&mut self, key: K, now: Millis) -> Option<V> {
         let entry = self.entries.get_mut(&key)?;
         let State::Ready { value, .. } = &entry.state else { return None };
@@ -148,7 +155,8 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         Some(value.clone())
     }
 
-    /// Returns a value, or arranges its download of about `bytes`. Then `waiter` is woken later.
+    /// Returns a cached value. Otherwise queues its download, whose expected size is `bytes`, and wakes
+    /// `waiter` when it should retry.
     pub(super) fn demand(
         &mut self,
         key: K,
@@ -179,8 +187,8 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         Poll::Pending
     }
 
-    /// Starts a download before it is needed. True if the value is there or on its way. A quarter of the
-    /// memory and of the downloads is left to demands.
+    /// Starts a download before it is needed. Returns true if the value is cached or being downloaded. A
+    /// quarter of the memory and of the concurrent downloads is reserved for demands.
     pub(super) fn read_ahead(&mut self, key: K, (job, bytes): (&J, u64), now: Millis) -> bool {
         if let Some(entry) = self.entries.get_mut(&key) {
             entry.used = now;
@@ -201,7 +209,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         may_start
     }
 
-    /// Notes whether the last reader of a value is done with it.
+    /// Records whether the most recent reader of a value is done with it.
     pub(super) fn set_spent(&mut self, key: K, spent: bool, now: Millis) {
         let Some(Entry { state: State::Ready { is_spent, protected_until, .. }, bytes, .. }) =
             self.entries.get_mut(&key)
@@ -216,7 +224,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         }
     }
 
-    /// Ends a download with its value and the bytes of that value.
+    /// Completes a download, with either the value and its size in bytes, or a failure.
     pub(super) fn finish(&mut self, key: K, result: Result<(V, u64), Failure>, now: Millis) {
         let Some(entry) = self.entries.get_mut(&key) else { return };
         self.running -= 1;
@@ -238,7 +246,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         self.dispatch(now);
     }
 
-    /// Frees idle values, and wakes readers whose pause is over. Also starts demands that now find room.
+    /// Frees idle values, wakes readers whose backoff is over, and starts the demands that now fit.
     pub(super) fn upkeep(&mut self, now: Millis) {
         let mut idle = Vec::new();
         for (key, entry) in &mut self.entries {
@@ -261,7 +269,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         self.dispatch(now);
     }
 
-    /// Starts demands in their order, while there is room.
+    /// Starts queued demands in order, as long as the limits allow it.
     fn dispatch(&mut self, now: Millis) {
         while self.running < self.limits.running
             && let Some(bytes) = self.queue.front().map(|(_, bytes, _)| *bytes)
@@ -289,7 +297,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         self.effects.started.push((key, job));
     }
 
-    /// Evicts values until `bytes` more fit. False if they do not.
+    /// Evicts values until another `bytes` fit. Returns false if they cannot be made to fit.
     fn make_room(&mut self, bytes: u64, now: Millis) -> bool {
         let fits = |cache: &Self| cache.bytes == 0 || cache.bytes + bytes <= cache.limits.bytes;
         while (!fits(self) || self.spent_bytes > self.limits.spent_bytes)
@@ -300,7 +308,8 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         fits(self)
     }
 
-    /// Chooses spent values first, then the least recently used. Of one read-ahead, the farthest goes first.
+    /// Chooses the value to evict: spent values first, then the least recently used. Among values that were
+    /// read ahead together, the one farthest ahead is evicted first.
     fn victim(&self, now: Millis) -> Option<K> {
         let ranks = self.entries.iter().filter_map(|(key, entry)| match entry.state {
             State::Ready { protected_until, is_spent, .. } if is_spent || now >= protected_until => {
@@ -331,7 +340,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const START: Millis = Millis(0);
 
-    /// The value of a key is the key, and it has 1 MiB.
+    /// A cache in which each value equals its key and takes 1 MiB.
     type Numbers = Cache<i32, i32, ()>;
 
     fn cache(values: u64) -> Numbers {
@@ -386,7 +395,7 @@ mod tests {
         cache.set_spent(2, true, START);
         assert_eq!((started(&mut cache), &cache.effects.evicted), (vec![3], &vec![2]));
 
-        // A look at the value does not renew the protection.
+        // Peeking at the value does not renew its protection.
         assert_eq!(cache.peek(1, Millis(PROTECTED_MS - 1)), Some(1));
         cache.upkeep(Millis(PROTECTED_MS - 1));
         assert!(started(&mut cache).is_empty());

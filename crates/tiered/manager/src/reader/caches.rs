@@ -1,5 +1,5 @@
-//! The caches of the reader, which hold downloaded objects and request missing ones. They have no clock and
-//! no tasks.
+//! The reader's caches, which hold downloaded objects and request missing ones. They neither read a clock nor
+//! spawn tasks.
 
 use std::{
     ops::Range,
@@ -25,16 +25,16 @@ use super::{
 /// A segment and the number of one of its chunks.
 pub(super) type ChunkId = (SegmentId, usize);
 
-/// The first segment of a read, the log's version, and the read's first offset.
+/// Identifies a read by its first segment, the log's [`version`], and its first offset.
 pub(super) type ReadId = (SegmentId, LeaderEpoch, Offset);
 
-/// Stands for the last chunk of a segment, while the number of its chunks is unknown.
+/// Placeholder for the number of a segment's last chunk, for use when the chunk count is unknown.
 pub(super) const LAST_CHUNK: usize = usize::MAX;
 
 /// Reason why a request fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Unreadable {
-    /// An object is missing or damaged. Its download has reported that.
+    /// An object is missing or corrupt. The download has already reported this.
     Damaged,
     /// No segment has these offsets.
     Gap(Range<Offset>),
@@ -52,23 +52,25 @@ impl From<Range<Offset>> for Unreadable {
     }
 }
 
-/// The answer to a request, unless it waits for a download.
+/// The result of a request, or `Pending` while it waits for a download.
 pub(super) type Answer<T> = Poll<Result<T, Unreadable>>;
 
-/// Returns the log's latest epoch. Memos have it in their keys, as a new leader may have other records.
+/// Returns the log's latest leader epoch. It is part of the keys of memos, because a new leader may have
+/// different records at the same offsets.
 pub(super) fn version(log: &Lineage) -> LeaderEpoch {
     log.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
-/// A segment, the log's version, and the offset at which the log leaves the segment.
+/// Identifies a walk by its first segment, the log's [`version`], and the end of the offsets that the log
+/// shares with that segment.
 pub(super) type WalkId = (SegmentId, LeaderEpoch, Offset);
 
-/// A search through later segments for the transactions that began before some offset.
+/// A search through later segments for the abort markers of transactions that began before some offset.
 #[derive(Clone)]
 pub(super) struct Walk {
-    /// The aborted ones so far, ordered by their markers.
+    /// The aborted transactions found so far, ordered by the offsets of their markers.
     pub(super) aborted: Vec<AbortedTransaction>,
-    /// The offset from which markers are still unknown. `Offset::MAX` if none can follow.
+    /// The offset at which the search continues, or `Offset::MAX` if no relevant marker can follow.
     pub(super) next: Offset,
 }
 
@@ -78,31 +80,33 @@ pub(super) struct Gathered {
     pub(super) records: RemoteRecords,
     pub(super) bytes: usize,
     pub(super) is_transactional: bool,
-    /// The segments that the read has passed, each with the offsets that the log shares with it.
+    /// The segments that the read has visited, each with the offsets that the log shares with it.
     pub(super) segments: Vec<(Arc<Layout>, Range<Offset>)>,
-    /// The spans of the batches, each with true if it is spent.
+    /// The spans that the batches come from, each with a flag that is true if the span is spent.
     pub(super) spans: Vec<(Span, bool)>,
 }
 
-/// All that the reader keeps between calls.
+/// All state that the reader keeps between calls.
 ///
-/// A request may need more downloads than fit into a cache together. The memos let it go on where it was.
+/// A request may need more downloads than fit into a cache at once. The memos record its progress, so that it
+/// resumes where it stopped.
 #[derive(Default)]
 pub(super) struct Caches {
     pub(super) layouts: Cache<SegmentId, Arc<Layout>, Arc<RemoteSegment>>,
     pub(super) chunks: Chunks,
-    /// The offset after the last chunk of each recent span. An index is too sparse to tell it.
+    /// The offset after the last chunk of each recent span. The offset index is too sparse to provide it.
     ends: Memo<ChunkId, Offset>,
     /// The offset that each unfinished search for a timestamp has reached.
     pub(super) searches: Memo<(TopicPartitionId, LeaderEpoch, i64), Offset>,
-    /// Searches for the markers of transactions that are open where the log leaves a segment.
+    /// Searches for the markers of transactions that are still open at the end of the offsets that the log
+    /// shares with a segment.
     pub(super) walks: Memo<WalkId, Walk>,
     /// The unfinished walk that each read waits for.
     pub(super) awaited: Memo<ReadId, WalkId>,
     pub(super) streams: Streams,
 }
 
-/// Returns the job for a segment's layout, with a guess at its memory.
+/// Returns the download job for a segment's layout, with an estimate of the layout's size in memory.
 pub(super) fn layout_job(segment: &Arc<RemoteSegment>) -> (&Arc<RemoteSegment>, u64) {
     (segment, u64::from(segment.size) / 1000)
 }
@@ -155,8 +159,8 @@ impl Caches {
         first..count
     }
 
-    /// Searches one span for a batch with this timestamp or a later one. Returns the batch if there is one,
-    /// and the offset at which the search goes on. That is after the start of `found`.
+    /// Searches one span for a batch with this timestamp or a later one. Returns the batch, if any, and the
+    /// offset at which the search continues, which is always after the start of `found`.
     pub(super) fn search(
         &mut self,
         found: &Found,
@@ -181,11 +185,12 @@ impl Caches {
         Poll::Ready(Ok((None, offsets.end)))
     }
 
-    /// Frees idle memory, and starts downloads that have waited for time to pass.
+    /// Frees idle memory, and starts downloads that were waiting for a timer.
     pub(super) fn upkeep(&mut self, now: Millis) {
         self.layouts.upkeep(now);
         self.chunks.upkeep(now);
-        // A waiting reader may ask again only after a long queue has emptied.
+        // Memos live longer while downloads are pending, because a waiting reader may retry only after a long
+        // queue has drained.
         let is_busy = self.layouts.downloads() != (0, 0) || self.chunks.downloads() != (0, 0);
         let idle_ms = if is_busy { UNREAD_IDLE_MS } else { IDLE_MS };
         self.ends.expire(now, UNREAD_IDLE_MS);

@@ -1,4 +1,5 @@
-//! Takes from the catalog the segments that a read needs. Unlike the catalog, it stops at missing offsets.
+//! Looks up the consecutive segments that a read needs. Unlike the catalog's own chain, this one stops at a
+//! gap in the offsets.
 
 use std::ops::Range;
 
@@ -8,7 +9,8 @@ use ottla_types::Offset;
 
 use super::cache::MIN_ENTRY_BYTES;
 
-/// Number of bytes after the first two segments at which a chain ends. A read and its read-ahead stop there.
+/// Maximum bytes in a chain, not counting its first two segments. A read and its read-ahead stop at the end
+/// of the chain.
 const MAX_BYTES: u64 = 128 << 20;
 
 /// Maximum number of segments in a chain. A read and its read-ahead stop there.
@@ -17,18 +19,19 @@ const MAX_SEGMENTS: usize = 128;
 /// Consecutive segments before the local log start, without the empty ones.
 pub(super) struct Chain {
     pub(super) found: Vec<Found>,
-    /// The offset after them.
+    /// The offset after the last of these segments.
     pub(super) end: Offset,
-    /// The offsets after them, if no segment has these.
+    /// The missing offsets, if the chain ends at a gap.
     pub(super) gap: Option<Range<Offset>>,
 }
 
-/// Returns the bytes that a segment counts for in a window of read-ahead.
+/// Returns the bytes that a segment is charged in a read-ahead window.
 pub(super) fn weight(segment: &RemoteSegment) -> u64 {
     u64::from(segment.size).max(MIN_ENTRY_BYTES)
 }
 
-/// Returns the catalog's chain from `from` to the local start. Missing offsets end it with an error.
+/// Iterates over the catalog's segments from `from` to the local log start. At a gap, it yields the missing
+/// offsets as an error and ends.
 fn until_gap<'a>(
     segments: &'a Segments,
     log: &'a Lineage,
@@ -50,10 +53,11 @@ fn until_gap<'a>(
     })
 }
 
-/// Returns the first segment from `from` on that `is_wanted`. `None` if there is none before the local start.
+/// Returns the first segment at or after `from` that `is_wanted` accepts, or `None` if there is none before
+/// the local log start.
 ///
 /// # Errors
-/// The offsets before it that no segment has.
+/// The missing offsets, if there is a gap before that segment.
 pub(super) fn next_segment(
     segments: &Segments,
     log: &Lineage,

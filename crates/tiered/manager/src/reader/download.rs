@@ -1,4 +1,5 @@
-//! Downloads and verifies indexes and chunks. Each download is a task, which outlives the request for it.
+//! Downloads and verifies indexes and chunks. Each download runs in its own task, so it outlives the request
+//! that caused it.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use super::{
     objects::{Batches, Layout, Span},
 };
 
-/// A failed download, with its text for the log.
+/// A failed download, with the message to log.
 struct Failed(Failure, String);
 
 impl From<BucketError> for Failed {
@@ -30,12 +31,12 @@ fn damaged(name: &str, error: &FormatError) -> Failed {
     Failed(Failure::Damage, format!("the object {name} cannot be used: {error}"))
 }
 
-/// Runs a check beside the workers.
+/// Runs a verification on a blocking thread, so that it does not stall the async workers.
 async fn checking<T: Send + 'static>(
     check: impl FnOnce() -> Result<T, Failed> + Send + 'static,
 ) -> Result<T, Failed> {
     let checked = tokio::task::spawn_blocking(check).await;
-    checked.unwrap_or_else(|error| Err(Failed(Failure::Store, format!("the check has not ended: {error}"))))
+    checked.unwrap_or_else(|error| Err(Failed(Failure::Store, format!("verification was aborted: {error}"))))
 }
 
 impl Reader {
@@ -68,7 +69,8 @@ impl Reader {
         )?;
         checking(move || {
             let manifest = Manifest::decode(&manifest).map_err(|error| damaged(&names.manifest, &error))?;
-            // Each download of a compressed segment has whole blocks of several megabytes.
+            // A compressed segment can only be downloaded in whole blocks of several megabytes, so its chunks
+            // are larger.
             let chunk_bytes = if manifest.is_compressed() { MAX_SPAN_BYTES } else { CHUNK_BYTES };
             let indexes = Indexes::decode(&segment, &manifest, &indexes, chunk_bytes)
                 .map_err(|error| damaged(&names.indexes, &error))?;
@@ -82,7 +84,7 @@ impl Reader {
         let layout = Arc::clone(layout);
         let range = layout.manifest.stored_range(layout.indexes.chunks.join(span.numbers()).bytes);
         let bytes = range.end.saturating_sub(range.start);
-        // Compression never makes a segment much larger.
+        // Compression never makes a segment much larger, so such a range means that the manifest is corrupt.
         if bytes > 2 * u64::from(layout.segment.size) + MAX_SPAN_BYTES {
             return Err(damaged(&name, &FormatError(format!("its manifest has a chunk of {bytes} bytes"))));
         }
@@ -90,7 +92,7 @@ impl Reader {
         checking(move || Batches::verify(&layout, span, stored).map_err(|error| damaged(&name, &error))).await
     }
 
-    /// True if no reader can want the segment any more. Its objects may be gone then.
+    /// True if no reader can need the segment any more, in which case its objects may already be deleted.
     fn has_expired(&self, segment: &RemoteSegment) -> bool {
         let state = self.metadata.with(segment.partition, |segments| segments.state(segment.id));
         state.is_some_and(|state| state != Some(SegmentState::CopyFinished))
@@ -100,24 +102,24 @@ impl Reader {
     /// Counts and logs a failed download.
     fn report(&self, segment: &RemoteSegment, Failed(failure, text): Failed) -> Failure {
         if self.has_expired(segment) {
-            // The reader asks again, and learns the new log start.
+            // The reader retries, and then sees the new log start offset.
             return Failure::Store;
         }
         self.counts.of(&segment.topic).fetch_errors.add(1);
         if failure == Failure::Damage {
             self.report_damage(segment, &text);
         } else if self.is_news(Subject::Store) {
-            tracing::warn!("Consumers of remote records wait, and the broker keeps trying: {text}.");
+            tracing::warn!("A remote read failed, so consumers wait while the broker retries: {text}.");
         }
         failure
     }
 
-    /// Counts and logs a damaged segment, once.
+    /// Counts and logs a corrupt segment, once while the problem persists.
     pub(super) fn report_damage(&self, segment: &RemoteSegment, text: &str) {
         if self.is_news(Subject::Segment(segment.id)) {
             self.counts.damaged.add(1);
             tracing::error!(
-                "The remote segment of {}-{} at offset {} is damaged: {text}. Restore its objects, or delete \
+                "The remote segment of {}-{} at offset {} is corrupt: {text}. Restore its objects, or delete \
                  the records before offset {}.",
                 segment.topic,
                 segment.partition.partition,

@@ -1,4 +1,4 @@
-//! Answers a read with the batches that are in the caches, and plans the downloads ahead of it.
+//! Serves a read from the cached batches, and schedules read-ahead for it.
 
 use std::{
     ops::Range,
@@ -22,7 +22,7 @@ use super::{
 };
 
 impl Caches {
-    /// Answers a read if its first batch is in memory, and reads ahead.
+    /// Serves a read if its first batch is in memory, and starts read-ahead.
     pub(super) fn read(
         &mut self,
         segments: &Segments,
@@ -79,7 +79,8 @@ impl Caches {
         Poll::Ready(Ok(out))
     }
 
-    /// Adds the batches of one segment. True if it has added all that are wanted.
+    /// Adds the batches of one segment to `out`. Returns true if it has added all of the segment's batches
+    /// that the read wants.
     fn gather_in(
         &mut self,
         layout: &Arc<Layout>,
@@ -88,7 +89,7 @@ impl Caches {
         out: &mut Gathered,
         now: Millis,
     ) -> Answer<bool> {
-        // A new reader may be the first of hundreds, so it demands little.
+        // A new reader may be the first of hundreds, so its first download is small.
         let continues = self.streams.continues(layout.segment.partition, read.offsets.start);
         let span_bytes =
             if continues { self.streams.span_bytes(self.chunks.limits.bytes) } else { CHUNK_BYTES };
@@ -110,7 +111,7 @@ impl Caches {
             } else if batches.end() <= offsets.start {
                 self.chunks.set_spent(span, true, now);
             } else if is_first && run.is_cut {
-                // Other partitions have filled the response.
+                // Other partitions have filled the response, so the reader will come back for this span.
                 self.chunks.protect(span, now);
             }
             if run.is_cut || batches.end() >= offsets.end.min(read.offsets.end) {
@@ -120,11 +121,13 @@ impl Caches {
         Poll::Ready(Ok(true))
     }
 
-    /// Notes that a read from `from` was answered with `served`, or still waits. Starts the next downloads.
+    /// Records that a read at `from` was answered with `served`, or is still waiting, and starts the next
+    /// downloads.
     fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&Gathered>, now: Millis) {
         let Some(first) = chain.found.first() else { return };
         let continues = self.streams.continues(first.segment.partition, from);
-        // The last span comes first, because a spent one starts downloads that may evict it.
+        // Spans are handled in reverse, because marking one as spent starts downloads, which could evict the
+        // last span before it is protected.
         for (span, is_spent) in served.into_iter().flat_map(|served| served.spans.iter().rev()) {
             if continues && !is_spent {
                 self.chunks.protect(*span, now);
@@ -139,12 +142,12 @@ impl Caches {
         self.fill_window(chain, next, window, now);
     }
 
-    /// Starts the downloads for `window` bytes from the offset `next` on.
+    /// Starts the downloads for the `window` bytes that begin at offset `next`.
     fn fill_window(&mut self, chain: &Chain, next: Offset, window: u64, now: Millis) {
         let span_bytes = self.streams.span_bytes(self.chunks.limits.bytes);
         let mut distance = 0;
         let mut may_start = true;
-        // Chunks can only be requested when their layout is there, so layouts are read twice as far ahead.
+        // Chunks can only be requested once their layout is cached, so layouts are read twice as far ahead.
         for Found { segment, offsets } in chain.found.iter().filter(|found| found.offsets.end > next) {
             if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {
                 return;

@@ -1,13 +1,13 @@
-//! Small facts that save work, and may be forgotten at any time.
+//! A bounded map of small intermediate results, which only save work and may be dropped at any time.
 
 use std::{collections::HashMap, hash::Hash};
 
 use ottla_types::Millis;
 
-/// Maximum number of entries of one kind. Beyond it, a new entry replaces an arbitrary one.
+/// Maximum number of entries in one memo. Beyond it, a new entry replaces an arbitrary one.
 const MAX_ENTRIES: usize = 50_000;
 
-/// Facts with the times of their last use.
+/// Values with the time of their last use.
 pub(super) struct Memo<K, V>(HashMap<K, (V, Millis)>);
 
 impl<K, V> Default for Memo<K, V> {
@@ -36,7 +36,7 @@ impl<K: Copy + Eq + Hash, V> Memo<K, V> {
         self.0.remove(&key);
     }
 
-    /// Forgets the facts that were not used for `idle_ms`.
+    /// Drops the entries that have not been used for `idle_ms`.
     pub(super) fn expire(&mut self, now: Millis, idle_ms: i64) {
         self.0.retain(|_, (_, used)| now.since(*used) < idle_ms);
         self.0.shrink_to(2 * self.0.len());

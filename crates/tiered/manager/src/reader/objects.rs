@@ -6,12 +6,12 @@ use bytes::Bytes;
 use ottla_tiered_core::{FormatError, RemoteSegment, SegmentId, indexes::Indexes, manifest::Manifest};
 use ottla_types::Offset;
 
-/// Consecutive chunks of a segment. They are one download, and one value in the cache.
+/// Consecutive chunks of a segment, which are downloaded together and cached as one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Span {
     pub(super) segment: SegmentId,
     pub(super) start: usize,
-    /// The number after that of its last chunk.
+    /// The number of its last chunk, plus one.
     pub(super) end: usize,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Batches {
     marks: Vec<Mark>,
 }
 
-/// Facts about one batch.
+/// The metadata of one batch.
 struct Mark {
     offsets: Range<Offset>,
     max_timestamp: i64,
@@ -46,7 +46,7 @@ struct Mark {
 /// Consecutive batches of a span. There may be none.
 pub(super) struct Run {
     pub(super) bytes: Bytes,
-    /// The offset after its last batch. 0 without batches.
+    /// The offset after the last batch, or 0 if there are no batches.
     pub(super) end: Offset,
     pub(super) is_transactional: bool,
     /// True if further wanted batches of the span did not fit.
@@ -62,7 +62,8 @@ impl Layout {
 }
 
 impl Batches {
-    /// Unpacks and checks the downloaded bytes of a span. This reads each byte, so no worker may call it.
+    /// Decompresses and verifies the downloaded bytes of a span. This reads every byte, so it must not run on
+    /// an async worker.
     pub(super) fn verify(layout: &Layout, span: Span, stored: Bytes) -> Result<Self, FormatError> {
         let chunk = layout.indexes.chunks.join(span.numbers());
         let bytes = layout.manifest.unpack(chunk.bytes.clone(), stored)?;
@@ -71,7 +72,7 @@ impl Batches {
             marks.push(Mark {
                 offsets: header.base_offset..header.next_offset(),
                 max_timestamp: header.max_timestamp,
-                // The size of a segment has 32 bits.
+                // The cast is safe because a segment's size fits into 32 bits.
                 position: position as u32,
                 is_transactional: header.is_transactional(),
             });
@@ -80,7 +81,7 @@ impl Batches {
         Ok(Self { bytes, marks })
     }
 
-    /// Returns the memory of this value in bytes.
+    /// Returns the memory that this value uses, in bytes.
     pub(super) fn memory(&self) -> u64 {
         (self.bytes.len() + size_of_val(self.marks.as_slice())) as u64
     }
@@ -90,7 +91,7 @@ impl Batches {
         self.marks.last().map_or(0, |mark| mark.offsets.end)
     }
 
-    /// Returns the position of a batch. After the last one, it is the size of the span.
+    /// Returns the byte position of a batch, or the size of the span if `batch` is past the last one.
     fn position(&self, batch: usize) -> usize {
         self.marks.get(batch).map_or(self.bytes.len(), |mark| mark.position as usize)
     }
@@ -102,8 +103,8 @@ impl Batches {
         first..first + self.marks[first..].partition_point(is_wanted)
     }
 
-    /// Returns the first batches of [`select`](Self::select) that fit into `max_bytes`. With `at_least_one`,
-    /// the first batch always fits.
+    /// Returns as many batches of [`select`](Self::select) as fit into `max_bytes`. With `at_least_one`, the
+    /// first batch is returned even if it is larger.
     pub(super) fn run(
         &self,
         offsets: &Range<Offset>,

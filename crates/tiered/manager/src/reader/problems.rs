@@ -1,4 +1,4 @@
-//! Logs the reader's problems, each only once while it lasts.
+//! Logs the reader's problems, each only once for as long as it persists.
 
 use std::task::Poll;
 
@@ -12,13 +12,14 @@ use super::{
     memo::Memo,
 };
 
-/// Time in ms for which a problem must not occur before it is logged again.
+/// Time in ms for which a problem must have been absent before it is logged again.
 const QUIET_MS: i64 = 300_000;
 
-/// Time in ms for which a follower waits silently for a segment. Its catalog may be behind the leader's.
+/// Time in ms for which a follower waits for a segment without logging a warning, because its catalog may lag
+/// behind the leader's.
 const HEAD_PATIENCE_MS: i64 = 10_000;
 
-/// Time in ms for which a gap is not logged. The leader's scrub usually fills it meanwhile.
+/// Time in ms before a gap is logged, because the leader's scrub usually fills it within this time.
 const GAP_PATIENCE_MS: i64 = 10_000;
 
 /// A problem that is logged once.
@@ -28,16 +29,18 @@ pub(super) enum Subject {
     Segment(SegmentId),
     /// No segment has the records just before this offset.
     Gap(TopicPartitionId, Offset),
-    /// A follower lacks the segment after which its log must start.
+    /// A follower's catalog lacks the remote segment after which its local log must start.
     Head(TopicPartitionId),
 }
 
-/// The recent problems, each with the monotonic time of its beginning, and with true if it is logged.
+/// The recent problems, each with the monotonic time at which it began and a flag that is true once it has
+/// been logged.
 #[derive(Default)]
 pub(super) struct Problems(Memo<Subject, (Millis, bool)>);
 
 impl Problems {
-    /// Notes a problem. True once, when it has lasted for `patience_ms`.
+    /// Records an occurrence of a problem. Returns true exactly once, when the problem has persisted for
+    /// `patience_ms`.
     fn note(&mut self, subject: Subject, patience_ms: i64, now: Millis) -> bool {
         let (since, is_logged) = self.0.get(subject, now).copied().unwrap_or((now, false));
         let is_due = now.since(since) >= patience_ms;
@@ -57,7 +60,8 @@ impl Problems {
 }
 
 impl Reader {
-    /// True if a problem was not seen lately.
+    /// Records an occurrence of a problem, and returns true if it has not occurred recently and should be
+    /// logged.
     pub(super) fn is_news(&self, subject: Subject) -> bool {
         self.problems.lock().note(subject, 0, self.clock.ticks())
     }
@@ -67,11 +71,11 @@ impl Reader {
         self.replicas.by_id(id).is_none_or(|replica| replica.view().log_start > offset)
     }
 
-    /// Turns an answer into that for the replica, and reports missing offsets.
+    /// Converts the cache's result into the one that the replica expects, and reports missing offsets.
     pub(super) fn answer<T>(&self, replica: &Replica, answer: Answer<T>) -> Poll<Result<T, ErrorCode>> {
         if let Poll::Ready(Err(Unreadable::Gap(gap))) = &answer {
             if self.starts_after(replica.id(), gap.start) {
-                // The caller asks again, and finds the new log start.
+                // The caller retries, and then sees the new log start offset.
                 self.wake(vec![replica.id()]);
                 return Poll::Pending;
             }
@@ -92,7 +96,8 @@ impl Reader {
         answer.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
-    /// Notes that a follower finds no segment with the record of `epoch` at `offset`. Warns if that lasts.
+    /// Records that a follower finds no remote segment with the record of `epoch` at `offset`, and logs a
+    /// warning if this persists.
     pub(super) fn report_no_head(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
         if self.problems.lock().note(Subject::Head(replica.id()), HEAD_PATIENCE_MS, self.clock.ticks()) {
             tracing::warn!(

@@ -1,4 +1,4 @@
-//! Finds the first remote record at or after a time.
+//! Finds the first remote record at or after a timestamp.
 
 use std::task::{Poll, ready};
 
@@ -14,7 +14,8 @@ use super::{
 };
 
 impl Reader {
-    /// Searches chunk by chunk from `from`, and moves it on. Records are decompressed outside of all locks.
+    /// Searches chunk by chunk, starting at `from` and advancing it, so that a retry resumes there. Records
+    /// are decompressed without holding any lock.
     pub(super) fn search(
         &self,
         id: TopicPartitionId,

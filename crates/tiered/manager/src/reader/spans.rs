@@ -1,4 +1,5 @@
-//! Groups the chunks of a segment into downloads. Few readers get large ones, and many readers small ones.
+//! Groups the chunks of a segment into spans, the unit of download. Spans are large when there are few
+//! readers, and small when there are many.
 
 use std::{ops::Range, sync::Arc};
 
@@ -10,8 +11,9 @@ use super::{
 /// The cache of downloaded spans.
 pub(super) type Chunks = Cache<Span, Arc<Batches>, Arc<Layout>>;
 
-/// Removes the first span from `numbers`. That is the span in the cache that has the first chunk, if
-/// there is one. A new span has up to about `bytes`, has at least one chunk, and overlaps no other span.
+/// Returns the span that contains the first chunk in `numbers`, and advances `numbers` past it. A span that
+/// the cache already has is preferred. A new span has at least one chunk and up to about `bytes`, and
+/// overlaps no other span.
 pub(super) fn next_span(
     chunks: &Chunks,
     layout: &Layout,

@@ -1,4 +1,7 @@
-//! Recognises consumers that read in order, and decides how far to read ahead for each.
+//! Detects consumers that read sequentially, and decides how far to read ahead for each.
+//!
+//! Reads that follow each other form a *stream*. Its read-ahead window grows with the bytes that it has read,
+//! up to an equal share of half the cache.
 
 use std::{collections::HashMap, ops::RangeInclusive};
 
@@ -6,20 +9,21 @@ use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use super::{CHUNK_BYTES, IDLE_MS, MAX_SPAN_BYTES};
 
-/// Maximum number of bytes that are held or downloaded for one consumer. Later chunks wait.
+/// Maximum number of bytes that are cached or being downloaded for one consumer. Later chunks wait.
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
 
 /// Number of bytes by which each byte read widens the window.
 const GROWTH: u64 = 8;
 
-/// Maximum number of streams in a partition. A further one replaces the one that has rested longest.
+/// Maximum number of streams in a partition. Beyond it, a new stream replaces the least recently used one.
 const MAX_STREAMS: usize = 8;
 
-/// Reads that follow each other.
+/// A sequence of consecutive reads.
 struct Stream {
     /// The start of its first read.
     first: Offset,
-    /// From the start of its last read to the end of the answer. A client may repeat a part of that answer.
+    /// The offsets at which the next read may start: from the start of the last read to the end of its
+    /// response, because a client may fetch part of that response again.
     next: RangeInclusive<Offset>,
     bytes: u64,
     used: Millis,
@@ -33,8 +37,9 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Notes a read from `from`, whose answer has `bytes` and ends at `end`. Returns the window: the number
-    /// of bytes to have ready from there on. All streams together get half of `cache_bytes`.
+    /// Records a read that started at `from`, and whose response has `bytes` and ends at `end`. Returns the
+    /// read-ahead window, which is the number of bytes to keep ready after `end`. All streams together get
+    /// half of `cache_bytes`.
     pub(super) fn note(
         &mut self,
         partition: TopicPartitionId,
@@ -63,12 +68,13 @@ impl Streams {
         cache_bytes / 2 / self.count.max(1)
     }
 
-    /// Returns the size of downloads in bytes, such that the cache has room for two of each stream.
+    /// Returns the size of downloads in bytes, chosen so that the cache can hold two for each stream.
     pub(super) fn span_bytes(&self, cache_bytes: u64) -> u64 {
         1 << self.share(cache_bytes).clamp(CHUNK_BYTES, MAX_SPAN_BYTES).ilog2()
     }
 
-    /// True if a read from `from` follows earlier answers. Its reader will probably return, too.
+    /// True if a read at `from` continues an existing stream, so that its reader will probably come back for
+    /// more.
     pub(super) fn continues(&self, partition: TopicPartitionId, from: Offset) -> bool {
         let mut streams = self.partitions.get(&partition).into_iter().flatten();
         streams.any(|stream| stream.next.contains(&from) && from > stream.first)

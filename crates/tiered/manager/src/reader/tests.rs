@@ -1,4 +1,4 @@
-//! Reads real segments through the caches, with a driver that downloads at once.
+//! Reads real segments through the caches, with a test driver whose downloads complete immediately.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -92,7 +92,7 @@ impl World {
         self.objects.insert(layout.segment.id, (layout, log.into()));
     }
 
-    /// Ends all running downloads. Without any, a second passes.
+    /// Completes all running downloads. If there are none, advances the clock by one second.
     fn download(&mut self) {
         let layouts = mem::take(&mut self.caches.layouts.effects).started;
         let chunks = mem::take(&mut self.caches.chunks.effects).started;
@@ -227,7 +227,7 @@ fn finds_later_markers_when_only_one_index_fits() {
 
 #[test]
 fn finds_abort_when_the_next_copy_lacks_its_start() {
-    // The second copy is from a replica that has started over at offset 4, or at 3.
+    // The second segment was uploaded by a replica that had resynced from offset 4, or from offset 3.
     for known in [Vec::new(), vec![AbortedTransaction { first_offset: 3, ..aborted(2, 5, 6) }]] {
         let mut world = World::new(8, 64 << 20);
         world.aborted = vec![aborted(2, 5, 6)];

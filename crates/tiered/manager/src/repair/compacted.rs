@@ -1,4 +1,5 @@
-//! Brings a held replica of a compacted topic up to its backup (docs/adr/0042).
+//! Restores a pending leader of a compacted topic from the topic's backup, if the backup has newer records
+//! (docs/adr/0042).
 
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
@@ -9,12 +10,14 @@ use ottla_types::LeaderEpoch;
 use super::resume::skip_epochs;
 use crate::shared::JobContext;
 
-/// The backups of compacted topics, which `ottla-backup` keeps. Errors have the reason with the remedy.
+/// Access to the backups of compacted topics, which `ottla-backup` maintains. An error is a message that
+/// states the cause and the remedy.
 pub trait CompactedBackups: Send + Sync + 'static {
-    /// True if one listing shows that the replica needs [`refill`](Self::refill).
+    /// True if a single listing shows that the backup is newer than the log, so that the replica needs
+    /// [`refill`](Self::refill).
     fn look_newer<'a>(&'a self, bucket: &'a Bucket, held: &'a Held) -> BoxFuture<'a, Result<bool, String>>;
 
-    /// Replaces the log by the backup, if that has newer records and belongs to `history`.
+    /// Replaces the log with the backup, if the backup has newer records and belongs to `history`.
     fn refill<'a>(
         &'a self,
         bucket: &'a Bucket,
@@ -34,13 +37,14 @@ pub enum Refill {
     Done,
 }
 
-/// Returns false if the replica must wait for its next leader epoch. The error has the remedy.
+/// Brings the log up to date with the backup. Returns false if the replica must wait for its next leader
+/// epoch. An error message includes the remedy.
 pub(super) async fn catch_up(
     shared: &JobContext,
     backups: &dyn CompactedBackups,
     held: &Held,
 ) -> Result<bool, String> {
-    // The history needs the catalog's topic, which old metadata may lack.
+    // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
     shared.metadata.want_topic();
     let history = shared.owner.history().await?;
     match backups.refill(&shared.bucket, &history, held).await? {

@@ -1,4 +1,9 @@
-//! Lets held replicas lead once they are known not to be behind the bucket. Each has a task until then.
+//! Lets pending leaders serve once their logs are known not to be behind the bucket (docs/adr/0041).
+//!
+//! An elected replica may lack records that are already in the bucket, for example after an unclean election
+//! or because its disk is an old snapshot. If it accepted writes, it would reuse their offsets. Each pending
+//! leader therefore gets a task that compares its log with the bucket, repairs the log if necessary, and then
+//! releases the replica. Without signs of data loss, one short listing is normally enough.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,24 +28,27 @@ use crate::shared::JobContext;
 
 /// Number of partitions that are compared with the bucket at a time. Further ones wait.
 const PARALLEL_CHECKS: usize = 32;
-/// Time without any answer of the store after which the log warns, or an unclean election is allowed.
+/// Time without any response from the object store after which a warning is logged, or a partition that
+/// allows unclean elections leads without a check.
 const STORE_PATIENCE: Duration = Duration::from_secs(2);
-/// Longest wait for the catalog. Afterwards all manifests of the partition are read instead.
+/// Maximum wait for the catalog to load. After that, all manifests of the partition are read instead.
 const CATALOG_PATIENCE: Duration = Duration::from_secs(10);
-/// Longest wait of an untiered partition for the store. Then it leads without a check.
+/// Maximum time that an untiered partition waits for the object store before it leads without a check.
 const UNTIERED_PATIENCE: Duration = Duration::from_secs(10);
-/// Longest pause in ms after a failed check. The partition is offline, so the usual backoff is cut to it.
+/// Maximum backoff in ms after a failed check. It caps the usual backoff, because the partition is offline in
+/// the meantime.
 const MAX_PAUSE_MS: i64 = 2000;
 /// Pause before a short listing or a release is tried again.
 const RETRY: Duration = Duration::from_millis(200);
-/// Remedy for a replica without signs of a loss.
-const LEAD_UNCHECKED: &str = "Unless the disks are old copies, you may set unclean.leader.election.enable=true until the partition leads";
+/// The remedy that is logged for a replica without signs of data loss.
+const LEAD_UNCHECKED: &str = "Unless the disks were restored from old snapshots, you can set \
+                              unclean.leader.election.enable=true until the partition has a leader";
 
 struct Checks {
     shared: Arc<JobContext>,
     backups: Box<dyn CompactedBackups>,
     turns: Semaphore,
-    /// Time at which a short listing has last succeeded.
+    /// Time at which a short listing last succeeded.
     answered: Mutex<Instant>,
     failing: WarnEachMinute,
     unchecked: WarnEachMinute,
@@ -69,13 +77,13 @@ pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBacku
         }
         shared.counts.held_partitions.set(tasks.len() as i64);
     }
-    // A task may wait for a hung disk.
+    // The timeout is needed because a task may be blocked on a hung disk.
     let _ = timeout(STORE_PATIENCE, tasks.shutdown()).await;
 }
 
 impl Checks {
     async fn attend(self: Arc<Self>, held: Held) {
-        // A drill must not take the later segments of the live cluster.
+        // A restore test must not pick up segments that the live cluster has uploaded since.
         if !self.shared.owner.is_drill() {
             self.wait_for_lost_tiering(&held).await;
             tokio::select! {
@@ -93,7 +101,8 @@ impl Checks {
         }
     }
 
-    /// Waits for the operator's decision, if the log is from before its topic's tiering.
+    /// Waits for the operator's decision if the local log dates from before tiering was enabled for its
+    /// topic.
     async fn wait_for_lost_tiering(&self, held: &Held) {
         let is_undecided = || held.lasts() && held.replica.ignores_bucket();
         if !is_undecided() {
@@ -102,7 +111,10 @@ impl Checks {
         let name = held.replica.name();
         let Ok(is_outdated) = timeout(UNTIERED_PATIENCE, self.predates_tiering(held)).await else {
             if self.unchecked.warns(self.shared.clock.ticks()) {
-                warn!("{name} is not tiered, so it leads without an answer of the bucket. Check the store");
+                warn!(
+                    "The object store does not respond. {name} is not tiered, so it serves clients without \
+                     being compared with the bucket. Check the object store"
+                );
             }
             return;
         };
@@ -110,16 +122,17 @@ impl Checks {
         while is_outdated && is_undecided() {
             if self.untiered.warns(self.shared.clock.ticks()) {
                 warn!(
-                    "{name} serves no client, because its disks are from before its tiering, and the bucket has \
-                     newer records. Set remote.storage.enable=true on the topic to continue after them, or \
-                     remote.log.delete.on.disable=true to give them up"
+                    "{name} serves no clients, because its disks date from before tiering was enabled, and \
+                     the bucket has newer records. Set remote.storage.enable=true on the topic to continue \
+                     after them, or remote.log.delete.on.disable=true to discard them"
                 );
             }
             let _ = timeout(millis(MAX_PAUSE_MS), images.changed()).await;
         }
     }
 
-    /// True if the bucket has the topic as tiered, with newer records. Asks until the store answers.
+    /// True if the bucket describes the topic as tiered and has newer records. Retries until the object store
+    /// responds.
     async fn predates_tiering(&self, held: &Held) -> bool {
         let _turn = self.turns.acquire().await;
         let trouble = WarnEachMinute::default();
@@ -139,7 +152,8 @@ impl Checks {
         }
     }
 
-    /// Waits until the election is over, or the topic is neither tiered nor compacted any more.
+    /// Waits until the check is no longer needed, because the replica is no longer a pending leader, or its
+    /// topic is neither tiered nor compacted any more.
     async fn needless(&self, held: &Held) {
         let mut images = self.shared.image.watch();
         while held.lasts() && (held.replica.tiering().is_some() || held.replica.is_backed_up()) {
@@ -179,15 +193,15 @@ impl Checks {
     fn warn(&self, held: &Held, reason: &str) {
         if self.failing.warns(self.shared.clock.ticks()) {
             warn!(
-                "{} serves no client until its log is compared with the bucket, which may have newer records. \
-                 That has failed, and is tried again: {reason}",
+                "{} serves no clients until its log is compared with the bucket, which may have newer \
+                 records. The comparison failed and will be retried: {reason}",
                 held.replica.name()
             );
         }
     }
 
-    /// Fails if the replica has lost records, and the store may be the wrong one. An empty listing then
-    /// proves nothing.
+    /// Fails if the replica has lost records and the broker may be connected to the wrong bucket, because an
+    /// empty listing would then prove nothing.
     async fn recognize_store(&self, held: &Held) -> Result<(), String> {
         let JobContext { bucket, owner, replicas, .. } = &*self.shared;
         let has_catalog = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
@@ -213,9 +227,10 @@ impl Checks {
         }
     }
 
-    /// True if one listing shows newer records. False if the replica may lead without an answer.
+    /// True if a single listing shows newer records. Also returns false if the object store does not respond
+    /// and the replica may lead without a check.
     async fn looks_outdated(&self, held: &Held) -> bool {
-        let reason = Mutex::new("the store gives no answer".to_owned());
+        let reason = Mutex::new("the object store does not respond".to_owned());
         let listing = async {
             loop {
                 match self.has_newer_objects(held).await {
@@ -231,7 +246,8 @@ impl Checks {
         }
     }
 
-    /// Returns when the store is silent, and the topic accepts a loss. A known loss always waits.
+    /// Returns once the object store is unresponsive and the topic allows unclean elections. Never returns
+    /// while the replica is known to have lost records.
     async fn may_lead_unchecked(&self, held: &Held, reason: &Mutex<String>) {
         let name = held.replica.name();
         loop {
@@ -243,17 +259,19 @@ impl Checks {
             if held.replica.settings().unclean_election && !has_loss {
                 break;
             }
-            let remedy = if has_loss { "Check the store" } else { LEAD_UNCHECKED };
+            let remedy = if has_loss { "Check the object store" } else { LEAD_UNCHECKED };
             self.warn(held, &format!("{}. {remedy}", *reason.lock()));
         }
         if self.unchecked.warns(self.shared.clock.ticks()) {
             warn!(
-                "{name} allows unclean elections, so it leads without an answer of the bucket. Check the store"
+                "The object store does not respond. {name} allows unclean elections, so it serves clients \
+                 without being compared with the bucket. Check the object store"
             );
         }
     }
 
-    /// Lists once. A failure keeps its turn for a pause, which limits the requests to a failing store.
+    /// Checks for newer objects with a single listing. After a failure, it holds its permit during a pause,
+    /// which limits the rate of requests to a failing object store.
     async fn has_newer_objects(&self, held: &Held) -> Result<bool, String> {
         let _turn = self.turns.acquire().await;
         let result = if held.replica.is_backed_up() {

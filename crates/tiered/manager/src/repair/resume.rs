@@ -1,4 +1,5 @@
-//! Compares a held replica with the bucket, and lets it continue after the last copied segment.
+//! Compares a pending leader's log with the bucket. If the log is behind, it continues after the last
+//! uploaded segment.
 
 use bytes::Bytes;
 use ottla_codec::messages::{
@@ -23,22 +24,23 @@ use crate::{
     shared::{JobContext, NO_DISK},
 };
 
-/// Remedy for a damaged segment at the end of the bucket.
-const MEND_OBJECTS: &str = "Restore the segment's objects, or delete them to give up its records";
+/// The remedy that is logged if the newest remote segment is corrupt.
+const MEND_OBJECTS: &str = "Restore the segment's objects, or delete them to discard its records";
 
-/// Brings the log up to the bucket. Returns false if the replica must wait for its next leader epoch.
+/// Brings the log up to date with the bucket. Returns false if the replica must wait for its next leader
+/// epoch.
 ///
 /// # Errors
-/// The reason with the remedy.
+/// A message that states the cause and the remedy.
 pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, String> {
-    // The history needs the catalog's topic, which old metadata may lack.
+    // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
     shared.metadata.want_topic();
     let known = shared.metadata.with(held.replica.id(), Segments::clone).unwrap_or_default();
     let survey = survey(shared, &held.replica, &known).await?;
     let state = block_in_place(|| held.log()).ok_or(NO_DISK)?;
     let log = &state.lineage;
     if known.finished().any(|segment| survey.lacks(&segment) && is_behind(log, &segment)) {
-        // The objects may have expired, or this broker may see the wrong store.
+        // The objects may have expired, or this broker may be connected to the wrong bucket.
         shared.owner.confirm().await?;
     }
     let mut whole =
@@ -62,27 +64,29 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
     }
     shared.counts.resumed_partitions.add(1);
     warn!(
-        "{} was behind the bucket: its log ended at offset {}. It continues at offset {end}, after the last \
-         copied segment. Later records that were not copied are lost",
+        "{} was behind the bucket: its log ended at offset {}. It continues at offset {end}, after the \
+         last uploaded segment. Later records that were not uploaded are lost",
         held.replica.name(),
         log.log_end
     );
     Ok(true)
 }
 
-/// Lets a log begin after its lost first files, when the bucket has no records before them any more.
+/// Advances the log start offset past the lost oldest segments, when the bucket no longer has any earlier
+/// records.
 fn advance_start(held: &Held, to: Offset) -> Result<(), String> {
     if !block_in_place(|| held.advance_start(to)) {
         return Err(NO_DISK.to_owned());
     }
     warn!(
-        "{} has lost its first files, and its remote segments are deleted. It now starts at offset {to}",
+        "{} has lost its oldest local segments, and its remote segments are deleted. It now starts at offset \
+         {to}",
         held.replica.name()
     );
     Ok(())
 }
 
-/// Lets the bucket stand in for the lost first files of a log.
+/// Serves the lost oldest segments of a log from the bucket.
 async fn attach_head(
     shared: &JobContext,
     held: &Held,
@@ -105,7 +109,7 @@ async fn attach_head(
         })?;
         block_in_place(|| held.attach_head(&head, &filler)).ok_or(NO_DISK)?;
         warn!(
-            "{} has lost its first files. It serves the offsets {} to {} from the bucket",
+            "{} has lost its oldest local segments. It serves the offsets {} to {} from the bucket",
             held.replica.name(),
             head.log_start,
             head.local_start - 1
@@ -114,7 +118,7 @@ async fn attach_head(
     Ok(())
 }
 
-/// Returns the head of the log that the bucket has up to `end`.
+/// Reads the remote prefix of the log, up to `end`, from the bucket.
 async fn read_head(
     shared: &JobContext,
     log: &Lineage,
@@ -142,25 +146,26 @@ async fn read_head(
 pub(super) async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Result<(), String> {
     let request = epoch_request(shared, held, used).ok_or("the partition or the broker is gone")?;
     let response = shared.controller.alter_partition(request).await;
-    let response = response.map_err(|error| format!("the controller has answered {error}"))?;
+    let response = response.map_err(|error| format!("the request to the controller failed: {error}"))?;
     let answer = response.topics.first().and_then(|topic| topic.partitions.first());
     let error = ErrorCode(answer.map_or(response.error_code, |answer| answer.error_code));
     let Some(answer) = answer.filter(|answer| answer.leader_epoch > used) else {
         return Err(format!(
-            "leader epoch {used} was used before, and the controller gives no higher one ({error}). Let an \
-             Ottla node of this version be the active controller"
+            "leader epoch {used} was used before, and the controller did not assign a higher one ({error}). \
+             Make an Ottla node of this version the active controller"
         ));
     };
     warn!(
-        "The metadata of {} is older than its records, which have leader epoch {used}. The partition goes on \
-         with epoch {}",
+        "The metadata of {} is older than its records, which have leader epoch {used}. The partition \
+         continues with epoch {}",
         held.replica.name(),
         answer.leader_epoch
     );
     Ok(())
 }
 
-/// Returns a request that changes nothing in a controller that ignores the private field.
+/// Returns an AlterPartition request that reports `used` in Ottla's own tagged field. A controller that
+/// ignores this field changes nothing.
 fn epoch_request(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Option<AlterPartitionRequest> {
     let image = shared.replicas.image();
     let id = held.replica.id();

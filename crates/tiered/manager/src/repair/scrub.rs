@@ -1,4 +1,7 @@
-//! Compares the catalog of a led partition with its objects: at once after a gap, and otherwise now and then.
+//! The scrub, in which a leader compares the catalog of its partition with the objects in the bucket.
+//!
+//! It runs periodically, and immediately when the catalog has a new gap. It adds segments that the catalog
+//! has lost, uploads segments again whose objects are missing, and logs the offsets that it cannot recover.
 
 use std::sync::Arc;
 
@@ -22,7 +25,7 @@ use crate::{
 /// Number of records in one write to the catalog. Further ones go into the next write.
 const RECORDS_PER_WRITE: usize = 500;
 
-/// Returns the schedule of a partition, after a look for new gaps. `now` is monotonic.
+/// Checks a partition for new gaps, and returns its scrub schedule. `now` is monotonic time.
 pub(crate) fn schedule(
     shared: &JobContext,
     id: TopicPartitionId,
@@ -40,7 +43,7 @@ pub(crate) fn schedule(
 /// Scrubs a partition.
 ///
 /// # Errors
-/// The reason with the remedy.
+/// A message that states the cause and the remedy.
 pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let basis = Basis { leader_epoch: *epoch, resets: shared.metadata.resets() };
@@ -53,7 +56,8 @@ pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     retire_unused(leadership, &survey).await
 }
 
-/// Hands objects without a usable manifest to expiry, which deletes only segments of the catalog.
+/// Adds objects without a usable manifest to the catalog as started deletions, because expiry only deletes
+/// segments that are in the catalog.
 async fn retire_unused(leadership: &Leadership, survey: &Survey) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let Some(old) = shared.owner.store_now().map(|now| shared.abandoned_before(now)) else { return Ok(()) };
@@ -82,7 +86,7 @@ async fn retire_unused(leadership: &Leadership, survey: &Survey) -> Result<(), S
     Ok(())
 }
 
-/// Applies a rule to the present catalog and log.
+/// Evaluates `rule` on the current catalog and log.
 fn decide<T>(leadership: &Leadership, rule: impl FnOnce(&Segments, &Lineage) -> T) -> Result<T, String> {
     let Leadership { shared, replica, .. } = leadership;
     let log = replica.lineage();
@@ -96,7 +100,7 @@ async fn write(leadership: &Leadership, records: &[Record]) -> Result<(), String
     Ok(())
 }
 
-/// Enters the segments that only the bucket knows.
+/// Adds the segments that are in the bucket but missing from the catalog.
 async fn enter_found(leadership: &Leadership, survey: &Survey) -> Result<(), String> {
     let Leadership { shared, replica, .. } = leadership;
     let node = shared.replicas.node();
@@ -110,14 +114,15 @@ async fn enter_found(leadership: &Leadership, survey: &Survey) -> Result<(), Str
     if count > 0 {
         shared.counts.repaired_segments.add(count as u64);
         warn!(
-            "{REMOTE_METADATA_TOPIC} lacked {count} segments of {}. They are back from their manifests",
+            "{REMOTE_METADATA_TOPIC} lacked {count} segments of {}. They were restored from their manifests",
             replica.name()
         );
     }
     Ok(())
 }
 
-/// Copies segments without objects again. Returns the needed ones that it cannot copy.
+/// Uploads segments again whose objects are missing. Returns those that are still needed but cannot be
+/// uploaded.
 async fn copy_again(
     leadership: &Leadership,
     absent: Vec<Arc<RemoteSegment>>,
@@ -125,7 +130,7 @@ async fn copy_again(
     let Leadership { shared, replica, .. } = leadership;
     let mut lost = Vec::new();
     if !absent.is_empty() {
-        // This broker may see the wrong store.
+        // The objects may only seem to be missing because this broker is connected to the wrong bucket.
         shared.owner.confirm().await?;
     }
     for segment in absent {
@@ -140,8 +145,8 @@ async fn copy_again(
                 write(leadership, &[Record::retirement(&segment, shared.clock.wall())]).await?;
                 shared.counts.repaired_segments.add(1);
                 warn!(
-                    "The bucket has lost objects of {} at offset {}. The segment is copied again. Check the \
-                     lifecycle rules of the bucket",
+                    "The bucket has lost objects of {} at offset {}. The segment was uploaded again. Check \
+                     the lifecycle rules of the bucket",
                     replica.name(),
                     segment.offsets.start
                 );
@@ -152,7 +157,8 @@ async fn copy_again(
     Ok(lost)
 }
 
-/// Ends the scrub in the schedule, and logs missing records if their number has changed.
+/// Records the end of the scrub in the schedule, and logs missing offsets if the number of missing ranges has
+/// changed.
 fn report(
     leadership: &Leadership,
     basis: Basis,

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub(crate) struct Descriptions(pub(crate) Mutex<HashMap<TopicId, (Inputs, Millis)>>);
 
-/// The facts behind a description, in a form that is cheap to compare.
+/// The inputs from which a description is built, in a form that is cheap to compare.
 pub(crate) struct Inputs {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) own: Arc<ottla_config::Overrides>,

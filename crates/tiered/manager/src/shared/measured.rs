@@ -6,7 +6,7 @@ use ottla_types::Millis;
 
 use crate::Progress;
 
-/// State of a partition at the last look.
+/// The state of a partition when it was last measured.
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub(crate) topic: Arc<str>,
@@ -16,7 +16,7 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// Returns the state with its ages at the monotonic time `now`.
+    /// Returns the state, with its ages computed for the monotonic time `now`.
     pub(crate) fn at(&self, now: Millis) -> Progress {
         let age = |since: Option<Millis>| since.map_or(0, |since| now.since(since).max(0));
         Progress { uncopied_ms: age(self.uncopied_since), behind_ms: age(self.behind_since), ..self.amounts }

@@ -1,4 +1,5 @@
-//! The remote segments that replicas want checked before they delete their local copies, and the results.
+//! Tracks the remote segments that must be verified before a replica deletes their local copies, and those
+//! that have been verified.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -8,12 +9,12 @@ use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Maximum number of a partition's segments in one request for a check. The next request has the others.
+/// Maximum number of a partition's segments in one verification request. The next request covers the others.
 const MAX_SEGMENTS: usize = 32;
-/// Time in ms for which a check counts. A replica that offloads later needs another one.
+/// Time in ms for which a verification stays valid. A replica that offloads later needs a new one.
 pub(crate) const VALID_MS: i64 = 60_000;
 
-/// The segments that replicas want to offload, and those that they may.
+/// The segments that replicas want to offload, and those that are verified and may be offloaded.
 #[derive(Default)]
 pub(crate) struct Offloads {
     pub(crate) wanted: Mutex<HashMap<TopicPartitionId, Vec<Arc<RemoteSegment>>>>,
@@ -23,8 +24,8 @@ pub(crate) struct Offloads {
 }
 
 impl Offloads {
-    /// Returns the offset up to which verified segments have all local records of the log. Requests a check
-    /// of the other segments before `wanted`.
+    /// Returns the offset up to which all local records of the log are in verified remote segments. Requests
+    /// verification of the other segments before `wanted`.
     pub(crate) fn verified_end(
         &self,
         segments: &Segments,

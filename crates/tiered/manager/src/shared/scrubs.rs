@@ -1,4 +1,4 @@
-//! The times at which the catalogs of led partitions are next compared with the bucket.
+//! The scrub schedules, which say when each partition's catalog is next compared with the bucket.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ impl Scrubs {
         self.0.lock().remove(&id);
     }
 
-    /// Returns the number of segments that the last scrubs have missed.
+    /// Returns the number of segments that the latest scrubs found to be missing.
     pub(crate) fn missing(&self) -> usize {
         self.0.lock().values().map(Schedule::missing).sum()
     }

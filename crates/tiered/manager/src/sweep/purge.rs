@@ -12,12 +12,14 @@ use tracing::info;
 use super::run_all;
 use crate::{descriptions, expiry, metadata::NOT_READY, notices, scan, shared::JobContext};
 
-/// Deletes the first segments of each partition. After the last segment, deletes all other objects.
+/// Deletes the oldest segments of each partition. Once no segment is left, deletes all other objects of the
+/// topic.
 ///
 /// # Errors
-/// The reason with the remedy.
+/// A message that states the cause and the remedy.
 pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), String> {
-    // A newer description may have a reason to keep the objects. Its read fails.
+    // A description in a newer format may contain a reason to keep the objects. Reading it fails, which stops
+    // the purge.
     descriptions::read(&shared.bucket, topic).await.map_err(|error| error.to_string())?;
     let catalog = shared.image.load().topic(REMOTE_METADATA_TOPIC).map(|catalog| catalog.id);
     let is_ready = catalog.is_some_and(|id| shared.metadata.is_read(id));
@@ -46,7 +48,8 @@ async fn delete_first(shared: &JobContext, id: TopicPartitionId) -> Result<(), S
     deleted.await.inspect_err(|_| shared.counts.of(&first.topic).delete_errors.add(1))
 }
 
-/// Deletes the objects that the catalog does not name, but no foreign ones. The evidence goes last.
+/// Deletes the topic's objects that are not in the catalog, but no objects that others have put there. The
+/// notices that prove the topic's deletion are removed last.
 async fn delete_rest(shared: &JobContext, topic: TopicId) -> Result<(), String> {
     let bucket = &shared.bucket;
     let text = |error: BucketError| error.to_string();

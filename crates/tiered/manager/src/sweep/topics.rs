@@ -1,6 +1,8 @@
-//! Takes the steps for topics that have objects, but that the metadata lacks.
+//! Handles topics that have objects in the bucket, but are missing from the metadata.
 //!
-//! One broker looks after each topic: the leader of the catalog's partition for the topic's partition 0.
+//! The objects are only purged if there is evidence that the topic was deleted, and only after the grace
+//! period. Otherwise the topic counts as orphaned and waits for an operator. One broker is responsible for
+//! each topic: the leader of the `__remote_log_metadata` partition to which the topic's partition 0 maps.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +18,14 @@ use tracing::{info, warn};
 use super::{confirm_image, interval_ms, purge::purge};
 use crate::{notices, scan, shared::JobContext};
 
-/// Maximum number of steps for one topic in one sweep: two notices, and the purge.
+/// Maximum number of steps for one topic in one sweep: writing two notices, and the purge.
 const MAX_STEPS: usize = 3;
 
-/// The states of the segments that a catalog has.
+/// The states that a segment in the catalog can have.
 const STATES: [SegmentState; 3] =
     [SegmentState::CopyStarted, SegmentState::CopyFinished, SegmentState::DeleteStarted];
 
-/// The facts whose change is worth a listing of the bucket.
+/// The state whose change triggers a new listing of the bucket.
 #[derive(Default, PartialEq, Eq)]
 struct Occasion {
     removals: u64,
@@ -33,11 +35,11 @@ struct Occasion {
     missing: BTreeMap<TopicId, usize>,
 }
 
-/// Knowledge that one sweep leaves to the next.
+/// State that is carried from one sweep to the next.
 #[derive(Default)]
 pub(super) struct Topics {
     occasion: Occasion,
-    /// Monotonic time of the next listing without an occasion.
+    /// Monotonic time at which the bucket is listed again even if `occasion` has not changed.
     next_listing: Millis,
     /// The last decision about each topic that is not in use.
     decided: BTreeMap<TopicId, (Presence, Fate)>,
@@ -54,12 +56,13 @@ impl Topics {
         self.decided.values().filter(|(_, fate)| *fate == Fate::Orphaned).count()
     }
 
-    /// True if objects wait for the time, or for an operator.
+    /// True if objects are waiting for their grace period to end, or for an operator.
     pub(super) fn has_work(&self) -> bool {
         !self.decided.is_empty()
     }
 
-    /// Takes the next steps, if something has changed or it is time. The error has the remedy.
+    /// Takes the next steps if something has changed or the next listing is due. An error message includes
+    /// the remedy.
     pub(super) async fn sweep(&mut self, shared: &JobContext) -> Result<(), String> {
         let occasion = occasion(shared);
         if !occasion.leaders.contains(&shared.replicas.node()) {
@@ -88,13 +91,14 @@ impl Topics {
         Ok(())
     }
 
-    /// True if the last decision about a topic still holds. That saves the requests for its notices.
+    /// True if the last decision about a topic is still valid, so that its notices need not be read again.
     fn is_unchanged(&self, shared: &JobContext, id: TopicId, kinds: &[NoticeKind]) -> bool {
         let Some((seen, fate)) = self.decided.get(&id) else { return false };
         fate.still_holds(kinds, shared.grace()) && *seen == presence(shared, id)
     }
 
-    /// Advances the topics whose deletion is certain, and then the others. No topic holds back another.
+    /// Advances the topics whose deletion is certain, and then the others. A failure for one topic does not
+    /// block the others.
     async fn advance_all(&mut self, shared: &JobContext, ids: Vec<TopicId>) -> Result<(), String> {
         let mut result = Ok(());
         let mut doubtful = Vec::new();
@@ -114,7 +118,8 @@ impl Topics {
         result
     }
 
-    /// Takes the steps that are due for a topic. False if they need an image that is known to be current.
+    /// Takes the steps that are due for a topic. Returns false if they require an image that is confirmed to
+    /// be current, and `is_current` is false.
     async fn advance(&mut self, shared: &JobContext, id: TopicId, is_current: bool) -> Result<bool, String> {
         for _ in 0..MAX_STEPS {
             let notices = notices::read(&shared.bucket, id).await?;
@@ -137,7 +142,8 @@ impl Topics {
     }
 }
 
-/// Adds the deleted topics that have objects of segments again, because an upload has landed after the purge.
+/// Adds to `listed` the deleted topics that have segment objects again, because an upload completed after the
+/// purge.
 async fn add_late_uploads(shared: &JobContext, listed: &mut notices::Listing) -> Result<(), BucketError> {
     let bucket = &shared.bucket;
     for (topic, name) in notices::tiered_topics(bucket).await? {
@@ -145,7 +151,8 @@ async fn add_late_uploads(shared: &JobContext, listed: &mut notices::Listing) ->
         if !is_removed || listed.contains_key(&topic) || !is_responsible(shared, topic) {
             continue;
         }
-        // Some stores list empty directories, and a purge leaves foreign objects.
+        // A directory alone proves nothing, because some stores list empty directories, and a purge leaves
+        // objects that others have put there.
         for partition in scan::partitions(bucket, &name, topic).await? {
             if !scan::list(bucket, &name, TopicPartitionId { topic, partition }).await?.is_empty() {
                 listed.entry(topic).or_default();
@@ -179,14 +186,15 @@ fn report(shared: &JobContext, id: TopicId, fate: Fate) {
         ),
         Fate::Wait(_) => info!(
             "The objects of the deleted topic with the id {id} stay for {} s after its deletion. Until then, \
-             ottla remote undelete brings back a tiered topic",
+             ottla remote undelete can restore the topic if it was tiered",
             shared.grace().ms / 1000
         ),
         _ => {}
     }
 }
 
-/// Reads the image and the catalog. Forgets the partitions that are gone from both.
+/// Computes the [`Occasion`] from the image and the catalog, and forgets the partitions that are gone from
+/// both.
 fn occasion(shared: &JobContext) -> Occasion {
     let image = shared.image.get();
     let mut missing = BTreeMap::new();

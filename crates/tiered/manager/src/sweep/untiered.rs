@@ -1,4 +1,7 @@
-//! Looks after the remote segments of partitions that this broker leads, and that are not tiered any more.
+//! Cleans up the remote segments of partitions that this broker leads and that are no longer tiered.
+//!
+//! Records that are still part of the log are only deleted with the topic's *consent*, which is
+//! `remote.log.delete.on.disable=true`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,7 +21,7 @@ use crate::{
     shared::{JobContext, NO_DISK},
 };
 
-/// Segments of one partition. Without any, only the log start moves.
+/// The segments to delete in one partition. If there are none, only the log start offset advances.
 struct Deletion {
     replica: Arc<Replica>,
     /// See [`Leftovers::is_by_consent`].
@@ -26,22 +29,23 @@ struct Deletion {
     segments: Vec<Arc<RemoteSegment>>,
 }
 
-/// Knowledge that one sweep leaves to the next.
+/// State that is carried from one sweep to the next.
 #[derive(Default)]
 pub(super) struct Untiered {
-    /// Topics whose remote records stay for lack of consent.
+    /// Topics whose remote records are kept because they have not consented to the deletion.
     kept: BTreeSet<Arc<str>>,
     /// True if an untiered partition has segments in any state.
     pub(super) has_work: bool,
 }
 
 impl Untiered {
-    /// Returns the number of topics whose remote records stay for lack of consent.
+    /// Returns the number of topics whose remote records are kept because they have not consented to the
+    /// deletion.
     pub(super) fn orphaned(&self) -> usize {
         self.kept.len()
     }
 
-    /// Deletes the first segments that are due in each partition. The error has the remedy.
+    /// Deletes the oldest segments that are due in each partition. An error message includes the remedy.
     pub(super) async fn sweep(&mut self, shared: &JobContext) -> Result<(), String> {
         let before = std::mem::take(self);
         shared
@@ -89,13 +93,14 @@ impl Untiered {
     }
 }
 
-/// Returns the replica of an untiered partition that this broker leads, and true if its topic has consented.
+/// Returns the replica if this broker leads the partition and it is untiered, together with a flag that is
+/// true if its topic has consented to the deletion.
 fn led_untiered(shared: &JobContext, id: TopicPartitionId) -> Option<(Arc<Replica>, bool)> {
     let replica = shared.replicas.by_id(id).filter(|replica| replica.tiering().is_none())?;
     let image = shared.image.load();
     let partition = image.partition_by_id(id.topic, id.partition)?;
     let view = replica.view();
-    // A replica on a hung disk keeps its old role and settings. So the image must agree with both.
+    // A replica on a hung disk keeps its old role and settings, so both are checked against the image.
     let leads = partition.leader == shared.replicas.node() && partition.leader_epoch == view.leader_epoch;
     let settings = shared.replicas.config().topic(image.topic_config(&replica.name().topic));
     (view.is_leader && leads && settings.tiering.is_none()).then_some((replica, settings.drops_remote))
@@ -120,7 +125,8 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
         if !is_wanted() {
             return Ok(());
         }
-        // Tiering may be switched on again while these records are on their way.
+        // Tiering may be enabled again while these metadata records are in flight, and the broker must not
+        // rely on the segments then.
         shared.metadata.anticipate(&expiry::changes(shared, &segments, SegmentState::DeleteStarted));
         expiry::delete(shared, &segments, "its topic is not tiered any more", &is_wanted).await.and(checked)
     };

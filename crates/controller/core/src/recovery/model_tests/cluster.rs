@@ -1,7 +1,8 @@
 //! The state of the model, and its steps.
 //!
-//! A broker that is down equals one that takes no step. So a crash and the next registration are one step,
-//! and fencing matters only for an eligible replica, which the controller would otherwise elect.
+//! A broker that is down is indistinguishable from one that takes no step. A crash and the following
+//! registration are therefore a single step, and fencing matters only for an eligible replica, which the
+//! controller would otherwise elect.
 
 use ottla_metadata::{LeaderRecoveryState, Partition};
 use ottla_replica_core::{Brokers, Event, IsrAnswer, IsrProposal, LeaderTerm, NO_BROKER_EPOCH};
@@ -22,7 +23,7 @@ const NODES: [NodeId; 3] = [0, 1, 2];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A broker that takes itself for the leader appends a record.
+    /// A broker that considers itself the leader appends a record.
     Write(NodeId),
     /// Such a broker deletes its first record.
     Delete(NodeId),
@@ -108,7 +109,8 @@ impl Cluster {
     pub(super) fn steps(&self, scenario: &Scenario, out: &mut Vec<Step>) {
         if !self.partition.has_leader() {
             out.push(Step::Recover { has_timed_out: false });
-            // After the timeout, records are lost that only an absent replica has.
+            // After the timeout, records that only an absent replica has are lost, so this step is explored
+            // only if every committed record must survive.
             out.extend(scenario.is_within_promise().then_some(Step::Recover { has_timed_out: true }));
         }
         out.extend(
@@ -204,7 +206,7 @@ impl Cluster {
         Some(next)
     }
 
-    /// Notes new commits, and forgets the facts on which no later step depends.
+    /// Records newly committed offsets, and normalizes the state on which no later step depends.
     fn settle(&mut self, scenario: &Scenario) {
         for Node { log, replica, .. } in self.nodes.iter().filter(|it| it.replica.leads().is_some()) {
             let new = self.committed.len() as Offset..replica.high_watermark();
@@ -350,7 +352,8 @@ impl Cluster {
 
     // ---- the properties
 
-    /// Returns the number of committed records that a broker has or has deleted, from the first one on.
+    /// Returns the length of the longest prefix of the committed records that a broker has stored or
+    /// deliberately deleted.
     fn stored_by(&self, id: NodeId) -> usize {
         let log = &self.node(id).log;
         let has = |(epoch, offset): &(&LeaderEpoch, Offset)| {

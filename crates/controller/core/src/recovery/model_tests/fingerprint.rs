@@ -1,8 +1,9 @@
 //! Decides which states of the model count as equal.
 //!
-//! Epochs only grow, so there are infinitely many states. But the rules only compare epochs, so a fingerprint
-//! has their ranks instead. It also leaves out the times of a leader, because time stands still. Merging too
-//! many states could hide a bug, but it cannot invent one, because each history runs on the real objects.
+//! Epochs only grow, so the model has infinitely many states. Because the rules only compare epochs, a
+//! fingerprint contains their ranks instead of their values. It also omits a leader's timestamps, because the
+//! model's clock does not advance. Merging too many states could hide a bug, but it cannot report a false
+//! one, because each history runs on the real objects.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 
@@ -63,7 +64,8 @@ impl Hash for Cluster {
                 .entries()
                 .iter()
                 .for_each(|(epoch, first)| (ranks.get(*epoch), first).hash(state));
-            // A follower of an epoch in which no broker leads any more can only learn newer metadata.
+            // If no broker leads in a follower's epoch anymore, the follower can only apply newer metadata,
+            // so the exact epoch does not matter.
             let epoch = replica.leader_epoch();
             let is_live = epoch == partition.leader_epoch
                 || self.nodes.iter().any(|it| it.replica.leads() == Some(epoch));
@@ -78,7 +80,7 @@ impl Hash for Cluster {
 
 impl Cluster {
     fn hash_leader(&self, leader: &Partition, state: &mut impl Hasher) {
-        // A leader keeps its knowledge of the followers only from one epoch to the next.
+        // A leader keeps its state of the followers only if its leader epoch rises by exactly one.
         let is_previous = leader.leader_epoch() + 1 == self.partition.leader_epoch
             && self.partition.leader == leader.node();
         let pending = leader.pending_isr().map(|asked| (mask(&asked.isr), self.accepts(asked)));

@@ -1,8 +1,8 @@
-//! Checks the election rule in every history of one small partition (docs/adr/0081).
+//! Model-checks the election rule on every history of one small partition (docs/adr/0081).
 //!
-//! The model runs the real rules of the controller and of the replicas. Only logs and messages are models.
-//! The numbers of records, of faults and of nodes that lose data have bounds. The short run has the first
-//! search, and the release run has all.
+//! The model runs the real logic of the controller and the replicas, and only simulates logs and messages.
+//! The numbers of records, of failures and of nodes that lose data are bounded. A normal test run does only
+//! the first search, and a run with `FULL_SIZE`, as before a release, does all.
 
 mod cluster;
 mod fingerprint;
@@ -20,7 +20,7 @@ const KEEPS_STORED: &str = "the leader has each committed record that a disk has
 const NEEDS_NO_OPERATOR: &str = "a leader is elected when all replicas have reported";
 const RECOVERS: &str = "a recovery election keeps a committed record";
 
-/// A wrong election rule, which shows that the checks can fail.
+/// An injected bug in the election rule, which shows that the checks can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     /// The rule of version 0.3.0: if the last leader has lost its disk, the newest of all logs wins.
@@ -36,16 +36,16 @@ enum Bug {
 /// The bounds of one search.
 #[derive(Clone, Copy, Debug)]
 struct Scenario {
-    /// The replicas at first.
+    /// The initial replicas.
     replicas: &'static [NodeId],
     /// The replicas after a reassignment, which can begin at any time.
     target: Option<&'static [NodeId]>,
-    /// The values between which `min.insync.replicas` can change. The first one applies at first.
+    /// The values between which `min.insync.replicas` can change, starting with the initial one.
     minimums: &'static [usize],
     writes: u8,
     /// The number of crashes, fenced brokers and removals from the ISR after the prologue.
     faults: u8,
-    /// The number of nodes that can lose data, each as often as it likes.
+    /// The number of nodes that can lose data, each any number of times.
     lossy_nodes: usize,
     /// True if such a node can lose its whole disk, and not only the end of its log.
     replaces_disks: bool,
@@ -112,7 +112,8 @@ impl Model for Scenario {
         } else {
             all.push(Property::<Self>::always(KEEPS_STORED, |_, it| !it.leader_lacks(it.most_stored())));
         }
-        // With one copy, two replaced leaders can continue the log in different ways.
+        // If a commit needs only one replica, two former leaders can extend the log in different ways, and an
+        // operator must choose.
         if self.is_within_promise() && self.copies() > 1 {
             all.push(Property::<Self>::always(NEEDS_NO_OPERATOR, |scenario, it| {
                 !it.needs_operator(scenario)
@@ -158,11 +159,11 @@ const SEARCHES: &[(Scenario, Bug)] = &[
     // All nodes lose data.
     (Scenario { minimums: &[1], lossy_nodes: 3, prologue: LAGGARD, ..USUAL }, Bug::OthersAreIgnored),
     (Scenario { lossy_nodes: 3, replaces_disks: false, prologue: LAGGARD, ..USUAL }, Bug::OthersAreIgnored),
-    // The minimum changes.
+    // `min.insync.replicas` changes.
     (Scenario { minimums: &[2, 3], prologue: RIVALS, ..USUAL }, Bug::TimeoutSkipsMembers),
     (Scenario { minimums: &[2, 1], lossy_nodes: 0, prologue: RIVALS, ..USUAL }, Bug::TimeoutSkipsMembers),
-    // Replicas move. In the second search, the leader needs fewer than the minimum until the new one has
-    // joined.
+    // Replicas are reassigned. In the second search, the leader commits with fewer than `min.insync.replicas`
+    // until the new replica has joined the ISR.
     (Scenario { target: Some(&[0, 2]), ..TWO_REPLICAS }, Bug::LastLeaderWins),
     (Scenario { target: Some(&[0, 1, 2]), minimums: &[3], ..TWO_REPLICAS }, Bug::LastLeaderWins),
     // The log start moves.

@@ -4,7 +4,8 @@ use ottla_replica_core::{Effects, Event, FetchPosition, FollowerFetch, Partition
 use ottla_storage_core::{BatchInfo, LeaderEpochs, Origin, ProducerTable, RemoteHead, recovery::Loss};
 use ottla_types::{LeaderEpoch, Millis, NO_PRODUCER_ID, NodeId, Offset};
 
-/// Time stands still, because the controller can remove any follower from the ISR at any step.
+/// The clock never advances. Lag timeouts are not needed, because the model lets the controller remove any
+/// follower from the ISR at any step.
 const NOW: Millis = Millis(0);
 
 /// The records of a replica. An offset and a leader epoch identify a record.
@@ -73,7 +74,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Starts a broker after a crash, which has also taken its high watermark.
+    /// Starts a broker after a crash, in which it has also lost its high watermark.
     pub(super) fn start(id: NodeId, broker_epoch: i64, log: Log, loss: Option<Loss>) -> Self {
         let epochs = LeaderEpochs::new(log.records.iter().copied().zip(log.start..));
         let offsets = (log.start, log.end());

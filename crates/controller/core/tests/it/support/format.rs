@@ -1,4 +1,4 @@
-//! Formats metadata records and answers for the golden scripts.
+//! Formats metadata records and responses for the golden scripts.
 
 use std::fmt::Write;
 
@@ -134,7 +134,7 @@ fn error(code: i16, message: Option<&StrBytes>) -> String {
     format!("{:?} {:?}", ErrorCode(code), message.map(|message| message.as_str()))
 }
 
-/// Formats an answer, one line for each part.
+/// Formats a response, with one line for each of its entries.
 pub(crate) fn format_answer(answer: &Answer) -> String {
     let mut out = String::new();
     let mut line = |name: &str, code, message: Option<&StrBytes>, more: String| {

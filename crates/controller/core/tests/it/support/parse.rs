@@ -139,7 +139,7 @@ fn create_acl(args: &mut ArgumentConsumer<'_>, permission: i8) -> Result<Command
         .with_host(text(&key(args, "host", "*".to_owned())?))
         .with_operation(key(args, "operation", 3)?)
         .with_permission_type(key(args, "permission", permission)?);
-    // Each line names the ACL twice, and the second one must not be created.
+    // The request contains the ACL twice, to check that the duplicate is not created.
     Ok(Command::CreateAcls(CreateAclsRequest::default().with_creations(vec![acl.clone(), acl])))
 }
 
@@ -201,8 +201,8 @@ fn quota(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     Ok(Command::AlterClientQuotas(request.with_validate_only(validate)))
 }
 
-/// Parses `CLIENT [RENEWER]... [owner=] [lifetime=] [type=] [length=]`. The names of renewers are filled up
-/// to `length`.
+/// Parses `CLIENT [RENEWER]... [owner=] [lifetime=] [type=] [length=]`. The names of renewers are padded to
+/// `length`.
 fn create_token(args: &mut ArgumentConsumer<'_>) -> Result<Command, Box<dyn Error>> {
     use create_delegation_token_request::CreatableRenewers;
     let client = Principal::user(args.next_pos().unwrap_or("ann"));

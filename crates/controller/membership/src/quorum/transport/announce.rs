@@ -24,7 +24,7 @@ fn is_refusal(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::INCONSISTENT_CLUSTER_ID | ErrorCode::INVALID_VOTER_KEY)
 }
 
-/// Warns if there is no leader for long, and names the controllers that do not answer.
+/// Warns if there has been no leader for a long time, and names the controllers that do not respond.
 struct LeaderlessWarning {
     since: Instant,
     next: Instant,
@@ -80,11 +80,12 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
         for address in addresses {
             let peer = connections.at(address.clone(), &address.0, address.1);
             let request = sender.identity.request(quorum.raft_id(), -1, Vec::new());
-            // A leader reacts with messages of raft. The answer itself only shows whether this node is
+            // A leader reacts by sending raft messages. The response itself only shows whether this node is
             // refused.
             requests.push(async move {
                 let answer = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await;
-                // No controller has helped so far. Another node may have taken this address.
+                // No controller has helped so far, so another node may have taken over this address.
+                // Reporting that makes the peer reconnect eventually.
                 peer.refused();
                 (address, answer.ok().map(|(_, answer)| ErrorCode(answer.error_code)))
             });

@@ -1,21 +1,25 @@
-//! Chooses the way of each message to one member, by the entries and snapshots that are on their way. On a
-//! slow link, these take seconds.
+//! Chooses the connection (lane) for each raft message to one member.
+//!
+//! On a slow link, entries and snapshots take seconds to transfer, and a heartbeat that queued up behind them
+//! would be late enough to cause an election. Small messages therefore overtake a long transfer on a second
+//! connection. If the transfer then fails, as it does with a wrong MTU, they stop overtaking, because the
+//! heartbeats would keep a leader in office that cannot commit anything.
 
 use std::collections::HashMap;
 
 use ottla_raft::{Message, MessageType};
 
-/// Maximum number of bytes that a heartbeat or vote waits behind. Beyond it, such a message overtakes.
+/// Maximum number of pending bytes that a heartbeat or vote queues behind. With more, it overtakes them.
 const MAX_BYTES_AHEAD: usize = 32 << 10;
 
-/// The way of a message to a member.
+/// The path that a message takes to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lane {
     /// The usual connection. It keeps entries and snapshots in order.
     Main,
     /// The connection for other messages during a long transfer, which would otherwise cause an election.
     Bypass,
-    /// The responses to the member's polls, while this node's own requests get no answer.
+    /// The responses to the member's polls, used while this node's outgoing requests get no response.
     Poll,
 }
 
@@ -32,45 +36,45 @@ pub(super) fn is_snapshot(message: &Message) -> bool {
     message.msg_type == MessageType::MsgSnapshot as i32
 }
 
-/// The evidence about a link since it has last delivered a payload.
+/// What has been observed about a link since it last delivered a payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Link {
-    /// Nothing speaks against the link.
+    /// There is no sign of a problem.
     #[default]
     Healthy,
     /// A small message has overtaken a transfer.
     Slow,
-    /// That transfer has then failed, as with a wrong MTU. Nothing overtakes now, because heartbeats would
-    /// keep a leader that cannot commit.
+    /// The overtaken transfer then failed, as happens with a wrong MTU. Messages no longer overtake, because
+    /// heartbeats would keep a leader in office that cannot commit.
     Stuck,
 }
 
-/// The state of this node's own requests to a member.
+/// The state of this node's outgoing requests to a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Requests {
-    /// The member has answered the last one, perhaps with a refusal.
+    /// The member responded to the last request, perhaps with a refusal.
     #[default]
     Answered,
-    /// One waits for its answer.
+    /// A request is waiting for its response.
     Waiting,
-    /// One has failed since the last answer.
+    /// A request has failed since the last response.
     Failed,
 }
 
 /// The payloads that are queued or being sent, and the state of the lanes.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// Their sizes in bytes.
+    /// Size of each payload in bytes.
     sizes: HashMap<Payload, usize>,
     link: Link,
     requests: Requests,
-    /// True if the member has polled since its last answer.
+    /// True if the member has polled since its last response.
     is_polled: bool,
 }
 
 impl Backlog {
-    /// Returns the lane for a message. `None` if its payload is on its way already: raft repeats
-    /// unconfirmed entries after each heartbeat, and these copies would fill a slow link.
+    /// Returns the lane for a message, or `None` if its payload is already in flight. Raft resends
+    /// unacknowledged entries after each heartbeat, and these duplicates would saturate a slow link.
     pub(super) fn admit(&mut self, message: &Message) -> Option<Lane> {
         let lane = self.lane(message);
         let Some(payload) = payload(message) else { return Some(lane) };
@@ -102,25 +106,26 @@ impl Backlog {
         }
     }
 
-    /// Records the start of an own request.
+    /// Records the start of an outgoing request.
     pub(super) fn asked(&mut self) {
         if self.requests == Requests::Answered {
             self.requests = Requests::Waiting;
         }
     }
 
-    /// Records an answer to an own request. A refusal counts, so that polls cannot undo it.
+    /// Records a response to an outgoing request. A refusal counts too, so that polling cannot bypass it.
     pub(super) fn answered(&mut self) {
         self.requests = Requests::Answered;
         self.is_polled = false;
     }
 
-    /// Records that an own request got no answer.
+    /// Records that an outgoing request got no response.
     pub(super) fn failed(&mut self) {
         self.requests = Requests::Failed;
     }
 
-    /// Records a poll. It has no effect if own requests are answered, because then this node was just late.
+    /// Records a poll. It has no effect while outgoing requests get responses, because the member then polled
+    /// only because this node was late.
     pub(super) fn polled(&mut self) {
         self.is_polled = self.requests != Requests::Answered;
         if self.requests == Requests::Waiting && self.link == Link::Healthy && !self.sizes.is_empty() {

@@ -1,7 +1,10 @@
-//! Carries a leader's messages in its responses while its own connection to a follower fails (ADR 0056).
+//! Lets a follower poll for raft messages while the leader cannot connect to it (ADR 0056).
 //!
-//! A *poll* is a follower's usual request with one more field. Only a leader answers it. So a controller
-//! leads only while the voters can connect to it, as in Kafka.
+//! Each controller sends raft messages over its own outgoing connections, so a firewall that blocks only the
+//! leader's connections would cause an election, which it does not in Kafka. A follower that stops receiving
+//! requests from its leader therefore sends *polls*: ordinary requests with one additional tagged field. The
+//! leader returns its pending messages in the response. Only a leader serves polls, so, as in Kafka, a
+//! controller leads only while the voters can connect to it.
 
 use std::{sync::Weak, time::Duration};
 
@@ -19,25 +22,26 @@ use uuid::Uuid;
 
 use super::{Inner, Sender, deliver};
 
-/// Tag of an empty field that makes a request a poll. In the response, the field has the request that the
-/// leader would have sent.
+/// Tag of an empty field that marks a request as a poll. In the response, the same field contains the request
+/// that the leader would have sent.
 pub(super) const POLL_TAG: i32 = 1;
-/// Longest time between two polls. The leader's messages wait that long.
+/// Maximum interval between polls, and thus the maximum delay that polling adds to the leader's messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Stands for the connection of polled messages. The end of the leader's broken connection then starts no
-/// election.
+/// Placeholder connection id for polled messages. It replaces the leader's broken connection as the one last
+/// used, so that closing the broken connection does not trigger an election.
 const POLLED: u64 = u64::MAX;
 
-/// The leader's last own request to this node.
+/// The last request that this node received from the leader.
 #[derive(Clone, Copy)]
 pub(super) struct Heard {
     raft_id: u64,
-    /// Time of the first poll, unless another request arrives.
+    /// When to start polling, unless another request arrives first.
     poll_from: Instant,
 }
 
 impl Sender {
-    /// Notes a request that the quorum has accepted. The response to a poll gets the waiting messages.
+    /// Records a request that the quorum has accepted. If it is a poll, adds the pending messages to
+    /// `response`.
     pub fn accepted(&self, request: &OttlaRaftRequest, response: &mut OttlaRaftResponse) {
         let Self(sender) = self;
         let from = request.sender_raft_id.cast_unsigned();
@@ -47,7 +51,8 @@ impl Sender {
             return;
         }
         if sender.follows(from) {
-            // Heartbeats come at least twice in this time, and no election begins before twice this time.
+            // At least two heartbeats are due within this delay, and an election takes at least twice as long
+            // to begin.
             let poll_from = Instant::now() + sender.identity.timeout / 4;
             *sender.heard.lock() = Some(Heard { raft_id: from, poll_from });
         }
@@ -75,19 +80,19 @@ impl Inner {
         self.leader() == node_of(member)
     }
 
-    /// True if requests to this member are polls. A voter that knows no leader polls with its requests for
-    /// votes, because any member may be a leader that cannot connect to it.
+    /// True if requests to this member should be polls. A voter that knows no leader also polls with its vote
+    /// requests, because any member may be a leader that cannot connect to it.
     pub(super) fn polls(&self, member: u64) -> bool {
         self.leader().is_none() || self.silent_leader() == Some(member)
     }
 
-    /// Returns the leader's raft id if its own requests have stopped.
+    /// Returns the leader's raft id if requests from it have stopped arriving.
     fn silent_leader(&self) -> Option<u64> {
         let heard = (*self.heard.lock())?;
         (heard.poll_from <= Instant::now() && self.follows(heard.raft_id)).then_some(heard.raft_id)
     }
 
-    /// Passes the messages in the response to a poll to the quorum, with the checks of a request.
+    /// Passes the messages in a poll's response to the quorum, after the same checks as for a request.
     pub(super) fn deliver_polled(&self, leader: u64, mut field: Bytes) {
         let Some(quorum) = self.quorum.get() else { return };
         if self.leader().is_none() {

@@ -1,4 +1,4 @@
-//! The queues to one member of the quorum, and the tasks that empty them.
+//! The message queues for one member of the quorum, and the tasks that drain them.
 
 use std::{
     collections::HashMap,
@@ -28,10 +28,10 @@ use super::{
 const QUEUE: usize = 512;
 /// Size of the messages in one request, in bytes, after which no further message is added.
 const REQUEST_BYTES: usize = 1 << 20;
-/// Wait after a refusal. The next answer would be the same for a while.
+/// Delay after a refusal, because an immediate retry would be refused too.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
 
-/// A message, or `None` for a request that only asks which process answers.
+/// A message, or `None` for an empty request that only finds out which process responds.
 type Item = Option<Message>;
 
 /// The queues to one member. Their tasks end when the route is dropped and the queues are empty.
@@ -71,7 +71,7 @@ impl Route {
             self.member.finish(sender, refused.into_inner().as_slice(), false);
         }
         if lane == Lane::Poll {
-            // Only an own request shows that the connection works again.
+            // Keep probing, because only an outgoing request can show that the connection works again.
             self.probe(sender);
         }
     }
@@ -117,7 +117,7 @@ impl Member {
                 Err(error) => debug!("Controller {node} cannot be reached: {error}"),
             }
             if !delivered {
-                // The messages that waited meanwhile are outdated.
+                // The messages that were queued in the meantime are stale, so drop them too.
                 messages.extend(waiting(&mut queue));
             } else if lane == Lane::Bypass {
                 self.backlog.lock().overtaken();
@@ -138,14 +138,14 @@ impl Member {
         encoded
     }
 
-    /// Returns the voter's directory id from the metadata log. A static quorum records none, so only an
-    /// answer at the voter's address tells its process from one that it has replaced.
+    /// Returns the voter's directory id from the metadata log. A static quorum records none, so there only a
+    /// response from the voter's address distinguishes the current process from one that it has replaced.
     fn recorded_directory(&self, sender: &Inner) -> Option<Uuid> {
         let quorum = Some(sender.quorum.get()?.quorum()).filter(|quorum| quorum.kraft_version > 0)?;
         Some(quorum.voters.iter().find(|voter| Some(voter.id) == node_of(self.raft_id))?.directory_id)
     }
 
-    /// Drops the messages that wait for a poll, after the member has answered an own request.
+    /// Drops the messages that are waiting for a poll, once the member has responded to an outgoing request.
     fn end_polls(&self, sender: &Inner) {
         self.backlog.lock().answered();
         let dropped: Vec<Message> = waiting(&mut self.polled.lock()).collect();
@@ -183,7 +183,7 @@ impl Member {
         Ok(answer)
     }
 
-    /// Reports the fate of messages that are no longer on their way.
+    /// Records whether messages that are no longer in flight were delivered.
     fn finish(&self, sender: &Inner, messages: &[Message], delivered: bool) {
         for payload in messages.iter().filter_map(payload) {
             self.backlog.lock().remove(payload, delivered);

@@ -30,8 +30,9 @@ pub struct World {
     pub net: VecDeque<Message>,
     /// Pairs of sender and receiver whose messages are lost.
     pub cut: BTreeSet<(NodeId, NodeId)>,
-    /// True if a message arrives only when its sender knows the receiver's address. Every message reports its
-    /// sender's address. A member without a leader announces itself to all others.
+    /// If true, a message is delivered only when its sender knows the receiver's address. Members learn
+    /// addresses from the messages that they receive, and a member without a leader announces itself to all
+    /// others.
     pub by_address: bool,
     /// Members whose threads do not run, and the messages that wait for them.
     stalled: BTreeSet<NodeId>,
@@ -211,8 +212,8 @@ impl World {
         }
     }
 
-    /// Lets time pass while the threads of some members do not run. Then these members get all messages at
-    /// once.
+    /// Advances time while the threads of some members are paused. Afterwards, these members receive all
+    /// delayed messages at once.
     pub fn stall(&mut self, ids: impl IntoIterator<Item = NodeId>, ms: i64) {
         self.stalled.extend(ids);
         self.run(ms);
@@ -225,7 +226,7 @@ impl World {
         (0..ms).for_each(|_| self.pass());
     }
 
-    /// Lets a long time pass, in steps that are short enough for elections.
+    /// Advances time quickly, in steps that are still short enough for elections to work.
     pub fn skip(&mut self, ms: i64) {
         for _ in 0..ms / 20 {
             self.now += 19;

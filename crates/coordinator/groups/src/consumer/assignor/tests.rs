@@ -98,7 +98,8 @@ impl Group {
     }
 }
 
-/// Returns groups with any subscriptions. Their last targets overlap, and have partitions that are gone.
+/// Generates groups with arbitrary subscriptions, whose previous targets may overlap and contain partitions
+/// that do not exist.
 fn any_group() -> impl Strategy<Value = Group> {
     let member = (btree_set(0..5_usize, 0..4), vec((0..6_usize, -1..14_i32), 0..30));
     (vec(1..13_i32, 5), vec(member, 0..8)).prop_map(|(counts, members)| {
@@ -114,13 +115,13 @@ fn any_group() -> impl Strategy<Value = Group> {
     })
 }
 
-/// Returns groups with equal subscriptions. Their last targets do not overlap.
+/// Generates groups with equal subscriptions, whose previous targets do not overlap.
 fn equal_group() -> impl Strategy<Value = Group> {
     let owners = vec((0..9_usize, 0..9_usize), 36);
     (1..8_usize, vec(1..13_i32, 1..4), owners).prop_map(|(members, counts, owners)| {
         let mut group = Group::new(members, &counts);
         for (at, (one, other)) in owners.into_iter().enumerate() {
-            // The minimum gives the first members more than the last.
+            // Taking the minimum skews the assignment toward the first members.
             if let Some(member) = group.members.get_mut(one.min(other)) {
                 member.previous.insert(partition(at / 12, (at % 12) as i32));
             }
@@ -209,7 +210,7 @@ fn uniform_moves_one_share_when_a_large_group_grows() {
 
 #[test]
 fn uniform_passes_load_on_when_subscriptions_form_a_chain() {
-    // Each member shares one topic with each neighbour. The first topics are large.
+    // Each member shares one topic with each neighbor. The first topics are large.
     let counts: Vec<i32> = (0..=1000).map(|number| if number < 100 { 60 } else { 4 }).collect();
     let mut group = Group::new(0, &counts);
     for (number, &count) in counts[1..].iter().enumerate() {

@@ -1,8 +1,9 @@
-//! The uniform assignor.
+//! The uniform assignor, which balances the partition counts of the members while moving few partitions.
 //!
-//! Members keep their partitions, and free ones go to the subscriber with the fewest. Then partitions move
-//! until no subscriber has at least two fewer than an owner. With equal subscriptions, no member both gives
-//! and takes. So the number of moves is the minimum.
+//! Members first keep their previous partitions, and each unassigned partition goes to the subscriber with
+//! the fewest. Then partitions are moved until none has a subscriber with at least two partitions fewer than
+//! its owner. If all subscriptions are equal, no member both loses and gains partitions, so the number of
+//! moves is minimal.
 
 use std::{
     cmp::Reverse,
@@ -14,7 +15,7 @@ use ottla_types::{CollectTree, SharedSort, TopicId, TopicPartitionId};
 
 use super::Subscriber;
 
-/// The partitions of all topics that have the same subscribers. Members are indexes.
+/// The partitions of all topics that have the same subscribers. Members are identified by their index.
 #[derive(Default)]
 struct Pool {
     subscribers: Vec<usize>,
@@ -40,7 +41,7 @@ pub(super) fn assign(
     for (&member, held) in pools.iter().flat_map(|pool| &pool.held) {
         loads[member] += held.len();
     }
-    // Partitions with few possible owners go first. The other partitions can then fill the gaps.
+    // Pools with few subscribers go first, so that the more flexible pools can even out the loads afterwards.
     pools.shared_sort_by_key(|pool| pool.subscribers.len());
     for pool in &mut pools {
         pool.hand_out_free(&mut loads);
@@ -54,7 +55,7 @@ pub(super) fn assign(
     targets.into_iter().map(BTreeSet::from_iter).collect()
 }
 
-/// Returns the pools, with each partition at its last owner.
+/// Builds the pools, leaving each partition with its previous owner.
 fn make_pools(members: &[Subscriber<'_>], partitions: &BTreeMap<TopicId, i32>) -> Vec<Pool> {
     // Members with equal subscriptions form a class. The topics of a class are visited only once.
     let mut classes: BTreeMap<&[TopicId], Vec<usize>> = BTreeMap::new();
@@ -84,14 +85,15 @@ fn make_pools(members: &[Subscriber<'_>], partitions: &BTreeMap<TopicId, i32>) -
             }
         }
     }
-    // Topics differ in traffic. With this order, an owner gives up a part of each topic.
+    // Topics differ in traffic, so sort by partition index: an owner then loses some partitions of each topic
+    // instead of all partitions of one.
     for held in pools.values_mut().flat_map(|pool| pool.held.values_mut()) {
         held.shared_sort_by_key(|id| id.partition);
     }
     pools.into_values().collect()
 }
 
-/// Returns for each partition the first subscriber that has it in its last target.
+/// Returns for each partition the first subscriber that has it in its previous target.
 fn last_owners(
     members: &[Subscriber<'_>],
     partitions: &BTreeMap<TopicId, i32>,
@@ -113,7 +115,7 @@ fn last_owners(
     owners
 }
 
-/// Levels the pools until no partition moves. The loop ends, because each move lowers the sum of the
+/// Balances the pools until no partition moves. The loop terminates, because each move lowers the sum of the
 /// squared loads.
 fn level_all(pools: &mut [Pool], loads: &mut [usize]) {
     let mut pools_of = vec![Vec::new(); loads.len()];
@@ -156,9 +158,11 @@ impl Pool {
         }
     }
 
-    /// Moves partitions from the highest load to the lowest. Adds both members of each move to `changed`.
+    /// Moves partitions from the most loaded to the least loaded member. Adds both members of each move to
+    /// `changed`.
     fn level(&mut self, loads: &mut [usize], changed: &mut BTreeSet<usize>) {
-        // A move leaves an old entry in the other heap. The loop ends before such an entry is used.
+        // A move leaves stale entries for its two members in the opposite heaps, but the loop ends before it
+        // would use one.
         let mut takers = self.takers(loads);
         let mut givers: BinaryHeap<Load> = self.held.keys().map(|&member| Load::of(member, loads)).collect();
         while let Some(giver) = givers.pop()

@@ -146,7 +146,7 @@ fn encode_current(current: &Current<Share>) -> ShareGroupCurrentMemberAssignment
         .with_assigned_partitions(topics.collect())
 }
 
-/// Returns a stable member. Members of share groups have no other state.
+/// Decodes a current assignment as stable, which is the only state that members of share groups have.
 fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> Current<Share> {
     let assigned = value.assigned_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions));
     Current {

@@ -29,7 +29,7 @@ use crate::{
 };
 
 const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
-/// Number of the first state of members. Consumer groups begin with 0.
+/// The number that encodes the first member state. Consumer groups start at 0 instead.
 const FIRST_STATE: i8 = 1;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
@@ -101,7 +101,8 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
     Some(Record::Streams(text(group), fact))
 }
 
-/// The record says that no description is stored. So Kafka asks for it after a change of coordinator, too.
+/// The record always says that no topology description is stored, so that Kafka, too, requests the
+/// description again after a coordinator change.
 fn encode_epoch(value: &GroupEpoch<Streams>) -> StreamsGroupMetadataValue {
     let config =
         |key, value: String| LastAssignmentConfig::default().with_key(wire(key)).with_value(wire(&value));

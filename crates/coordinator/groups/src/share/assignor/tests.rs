@@ -27,7 +27,7 @@ fn run(counts: &[i32], subscriptions: &[u8], previous: &[Partitions]) -> Vec<Par
     assign(&readers, &counts.iter().enumerate().map(tps).collect())
 }
 
-/// Checks the parts that the members of one pool have of its `size` partitions.
+/// Checks that the `size` partitions of one pool are spread evenly. `parts` has each member's partitions.
 fn check_pool(parts: &[Partitions], size: usize) {
     let mut holders: BTreeMap<TopicPartitionId, usize> = BTreeMap::new();
     parts.iter().flatten().for_each(|tp| *holders.entry(*tp).or_default() += 1);

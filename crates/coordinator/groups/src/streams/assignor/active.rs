@@ -6,7 +6,7 @@ use ottla_types::SharedSort;
 
 use super::{Loads, Placement, Source};
 
-/// The loads that members have in the end. They differ by at most one.
+/// The number of tasks that members end up with, which differs by at most one between any two members.
 struct Quota {
     /// Every member gets this number of tasks.
     base: usize,
@@ -15,7 +15,7 @@ struct Quota {
 }
 
 impl Quota {
-    /// Returns the quota for further tasks. The present loads differ by at most one.
+    /// Returns the quota for placing `tasks` more tasks. The current loads must differ by at most one.
     fn new(loads: &Loads, tasks: usize) -> Self {
         let members = loads.all();
         let total = tasks + members.iter().map(|load| load.tasks).sum::<usize>();
@@ -24,7 +24,7 @@ impl Quota {
         Self { base, extras: total % members.len() - members.iter().filter(|load| load.tasks > base).count() }
     }
 
-    /// Counts a task for the member, if the member has room. True if it has.
+    /// Adds a task to the member's load if the quota allows it, and returns whether it did.
     fn take(&mut self, loads: &mut Loads, member: usize) -> bool {
         let tasks = loads.of(member).tasks;
         if tasks == self.base && self.extras > 0 {
@@ -37,10 +37,10 @@ impl Quota {
     }
 }
 
-/// Gives each task one owner, and moves as few tasks as even loads allow. The group has members.
+/// Gives each task one owner, moving as few tasks as an even load allows. The group must not be empty.
 pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     let mut quota = Quota::new(loads, tasks.len());
-    // The number of tasks that each member must give up. The later steps choose them.
+    // The number of tasks that each member has above its quota. The steps below choose which ones move.
     let mut surplus = vec![0_usize; loads.all().len()];
     for task in tasks.iter_mut() {
         if let Some(hint) = task.hints.first().filter(|hint| hint.source == Source::LastActive) {
@@ -48,8 +48,8 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
             surplus[hint.member] += usize::from(!quota.take(loads, hint.member));
         }
     }
-    // Tasks without an owner choose first. High partitions follow, so owners give up a part of each
-    // subtopology.
+    // Tasks without an owner are placed first. The others follow by descending partition, so that an owner
+    // loses some tasks of each subtopology.
     let mut order: Vec<usize> = (0..tasks.len()).collect();
     order.shared_sort_by_key(|&index| (tasks[index].copies.len(), Reverse(tasks[index].partition)));
 
@@ -69,7 +69,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
             surplus[owner] -= 1;
         }
     }
-    // The lowest load is within the quota while tasks are left.
+    // As long as tasks are left, the least loaded member is below its quota.
     for task in tasks.iter_mut().filter(|task| task.copies.is_empty()) {
         let Some(member) = loads.least_loaded() else { return };
         loads.add_task(member);
@@ -77,7 +77,8 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     }
 }
 
-/// Counts the task for a member with room whose process has the task's state. Returns that member.
+/// Finds a member that is below its quota and whose process has the task's state, adds the task to its load,
+/// and returns it.
 fn take_near_state(task: &Placement<'_>, quota: &mut Quota, loads: &mut Loads) -> Option<usize> {
     task.hints.iter().find_map(|hint| {
         let members = [hint.member, loads.least_loaded_beside(hint.member)];

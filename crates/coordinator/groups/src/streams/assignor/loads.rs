@@ -1,4 +1,7 @@
-//! The number of tasks of each member, sorted for the assignor's searches.
+//! Tracks the number of tasks of each member.
+//!
+//! Members are grouped by process, and processes by zone. Each level is sorted by load, so that the assignor
+//! finds the least loaded member without scanning all members.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,15 +14,15 @@ use crate::{modern::MemberView, streams::Streams};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Load {
     pub(super) tasks: usize,
-    /// The member's position in its process. With equal loads, the processes take turns.
+    /// The member's position within its process. It breaks ties so that the processes take turns.
     position: usize,
     pub(super) member: usize,
 }
 
-/// A member that may get a further copy of a task. The lowest candidate is the best.
+/// A member that could take another copy of a task. The candidate that sorts lowest is the best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Candidate {
-    /// Number of tags in which another copy has the same value.
+    /// Number of rack-aware tags for which the member has the same value as the holder of another copy.
     pub(super) shared_tags: usize,
     pub(super) load: Load,
 }
@@ -29,15 +32,15 @@ struct Process {
     members: BTreeSet<Load>,
 }
 
-/// The processes that have the same value for each rack-aware tag. A missing tag is one more value.
+/// The processes that agree on the values of all rack-aware tags. A missing tag counts as a value of its own.
 struct Zone {
-    /// The number of each tag's value.
+    /// The value of each tag, as an index among that tag's distinct values.
     values: Vec<usize>,
     /// The lowest load of each process.
     processes: BTreeSet<Load>,
 }
 
-/// The loads of all members. Members, processes and zones are indexes.
+/// The loads of all members. Members, processes and zones are identified by their index.
 #[derive(Default)]
 pub(super) struct Loads {
     members: Vec<Load>,
@@ -50,14 +53,14 @@ pub(super) struct Loads {
     value_counts: Vec<usize>,
 }
 
-/// Returns the number of a key. A new key gets the next number.
+/// Returns the index of a key, assigning the next free index to a new key.
 fn number<K: Ord>(numbers: &mut BTreeMap<K, usize>, key: K) -> usize {
     let next = numbers.len();
     *numbers.entry(key).or_insert(next)
 }
 
 impl Loads {
-    /// Returns members without tasks. A process has the tags of its first member.
+    /// Returns the loads of members that have no tasks yet. A process takes the tags of its first member.
     pub(super) fn new(members: &[MemberView<Streams>], tags: &[Arc<str>]) -> Self {
         let mut loads = Self::default();
         let mut processes = BTreeMap::new();
@@ -131,7 +134,7 @@ impl Loads {
         self.processes[self.process_of[member]].members.first().map_or(member, |load| load.member)
     }
 
-    /// True if the process of `member` has none of the copies.
+    /// True if none of the members in `copies` runs in the same process as `member`.
     pub(super) fn is_apart(&self, member: usize, copies: &[usize]) -> bool {
         copies.iter().all(|&copy| self.process_of[copy] != self.process_of[member])
     }
@@ -140,7 +143,7 @@ impl Loads {
         &self.zones[self.processes[self.process_of[member]].zone]
     }
 
-    /// Returns the number of tags in which one of the copies has the same value as `member`.
+    /// Returns the number of tags for which `member` has the same value as one of the members in `copies`.
     pub(super) fn shared_tags(&self, member: usize, copies: &[usize]) -> usize {
         let values = self.zone(member).values.iter().enumerate();
         values.filter(|&(tag, &value)| self.has_value(copies, tag, value)).count()
@@ -150,11 +153,12 @@ impl Loads {
         copies.iter().any(|&copy| self.zone(copy).values[tag] == value)
     }
 
-    /// Returns the best member for a further copy. `None` if every process has one.
+    /// Returns the best member for another copy of a task, or `None` if every process already has one.
     ///
     /// The search visits each zone at most once. It ends early if no other zone can be better.
     pub(super) fn best_for_copy(&self, copies: &[usize]) -> Option<Candidate> {
-        // Every member shares a tag if the copies have all its values.
+        // If the copies already cover all values of a tag, every candidate shares that tag. This gives a
+        // lower bound for the search.
         let counts = self.value_counts.iter().enumerate();
         let fewest_shared = counts
             .filter(|&(tag, &count)| (0..count).all(|value| self.has_value(copies, tag, value)))

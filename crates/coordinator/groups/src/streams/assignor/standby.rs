@@ -1,24 +1,26 @@
 //! Places the standby copies of stateful tasks.
 //!
-//! Copies begin where their state is. A copy then moves if it shares fewer tags with the task's other
-//! copies at another member. With as many shared tags, a copy moves to a member with at least two
-//! tasks fewer.
+//! Copies are first placed on members that already have the task's state, and then improved in rounds. A copy
+//! moves to another member if it shares fewer rack-aware tag values with the task's other copies there. If
+//! the number of shared values is equal, it moves only to a member that has at least two tasks fewer.
 
 use std::collections::BinaryHeap;
 
 use super::{Loads, Placement, Source};
 
-/// Most rounds of moves. Each round visits every standby copy. After the last, loads may stay uneven.
+/// Maximum number of rounds, each of which visits every standby copy. Loads may remain uneven if the limit is
+/// reached.
 const MAX_ROUNDS: usize = 32;
 
 struct Standbys<'a, 'b> {
     tasks: &'a mut [Placement<'b>],
     loads: &'a mut Loads,
-    /// The standby copies of each member, as indexes of tasks. A member gives up the last one first.
+    /// The standby copies of each member, as indexes into `tasks`. The last one is the first to be moved.
     held: Vec<Vec<usize>>,
 }
 
-/// Adds `replicas` copies to each task, or one for each other process. The tasks have their active copies.
+/// Adds `replicas` standby copies to each task, but at most one per other process. The active copies must
+/// already be placed.
 pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads, replicas: usize) {
     let copies = loads.process_count().min(replicas + 1);
     let held = vec![Vec::new(); loads.all().len()];
@@ -41,7 +43,7 @@ impl Standbys<'_, '_> {
         self.loads.add_task(member);
     }
 
-    /// Gives copies to the members that have had a task, until the task has `copies`.
+    /// Gives copies to the members whose hint has this `source`, until each task has `copies` copies.
     fn follow_hints(&mut self, source: Source, copies: usize) {
         for task in 0..self.tasks.len() {
             for at in 0..self.tasks[task].hints.len() {
@@ -70,8 +72,8 @@ impl Standbys<'_, '_> {
     fn improve(&mut self) -> bool {
         let mut has_moved = false;
         let mut untried: Vec<usize> = self.held.iter().map(Vec::len).collect();
-        // The busiest member gives up copies first. Otherwise a member could give up copies and then need
-        // some.
+        // Start with the busiest member, because otherwise a member could give away copies and later have to
+        // take some back.
         let mut givers: BinaryHeap<_> = self.loads.all().iter().copied().collect();
         while let Some(giver) = givers.pop() {
             let member = giver.member;

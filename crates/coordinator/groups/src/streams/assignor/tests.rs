@@ -18,7 +18,7 @@ use crate::{
 
 type Target = BTreeSet<Task>;
 
-/// The subtopologies. The first two are stateful, and the last is in no topology.
+/// Subtopology ids. The first two are stateful, and the last one is not part of any topology.
 const IDS: [&str; 5] = ["0", "1", "2", "3", "gone"];
 const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
 
@@ -55,7 +55,7 @@ fn member(number: usize, process: usize) -> MemberView<Streams> {
 }
 
 impl Group {
-    /// Returns new members in these processes, and subtopologies with these numbers of tasks.
+    /// Returns a group of new members in these processes, whose subtopologies have these numbers of tasks.
     fn new(processes: &[usize], counts: &[i32]) -> Self {
         let mut topology = ConfiguredTopology::default();
         for (number, &tasks) in counts.iter().enumerate() {
@@ -155,7 +155,7 @@ fn assert_actives_even(targets: &[Target]) {
     );
 }
 
-/// Returns groups whose last targets overlap, and have tasks that are gone.
+/// Generates groups whose previous target assignments overlap and contain tasks that no longer exist.
 fn any_group() -> impl Strategy<Value = Group> {
     let previous = vec((0..3_usize, 0..5_usize, -1..8_i32), 0..25);
     let members = vec((0..7_usize, previous, 0..8_i32), 1..9);
@@ -206,7 +206,7 @@ proptest! {
         let mut group = Group::new(&processes, &[owners.len() as i32, 0, 3]);
         let mut before = vec![Target::new(); processes.len()];
         for (partition, &(one, other)) in owners.iter().enumerate() {
-            // The minimum gives the first members more than the last.
+            // Taking the minimum skews the previous assignment towards the first members.
             if let Some(target) = before.get_mut(one.min(other)) {
                 target.insert(task(Role::Active, 0, partition as i32));
             }
@@ -247,7 +247,7 @@ fn gives_up_the_task_whose_state_a_new_member_has() {
 
 #[test]
 fn keeps_task_in_its_process_when_a_thread_has_room() {
-    // The second member has room, but another member of its process has reported the state.
+    // The second member has capacity, but it is another member of its process that reported the state.
     let mut group = Group::new(&[0, 1, 1], &[3]);
     group.remember(&[Target::new(), Target::new(), active(&[2])]);
     group.report(2, 0, 10);

@@ -1,4 +1,4 @@
-//! The partitions behind each address for interactive queries.
+//! Computes which partitions each member's endpoint serves, for interactive queries.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use ottla_types::CollectTree;
 use super::{ConfiguredTopology, Endpoint, Role, Streams, Subtopology, Task};
 use crate::types::modern::Current;
 
-/// The members with an endpoint, at one moment.
+/// A snapshot of the members that have an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoints {
     pub(crate) topology: Arc<ConfiguredTopology>,
@@ -51,7 +51,7 @@ struct Input<'a> {
     partitions: i32,
 }
 
-/// The topics of each subtopology, with the largest first.
+/// The input topics of each subtopology, by descending partition count.
 type Inputs<'a> = BTreeMap<&'a Arc<str>, Vec<Input<'a>>>;
 
 fn inputs_of<'a>(subtopology: &'a Subtopology, image: &Image) -> Vec<Input<'a>> {
@@ -64,7 +64,8 @@ fn inputs_of<'a>(subtopology: &'a Subtopology, image: &Image) -> Vec<Input<'a>> 
     inputs
 }
 
-/// Returns the existing partitions that the tasks read. Each topic that a task visits adds to the result.
+/// Returns the existing partitions that the tasks read. Because the inputs are sorted by size, each task only
+/// visits the topics that have its partition.
 fn partitions_of<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     inputs: &Inputs<'_>,

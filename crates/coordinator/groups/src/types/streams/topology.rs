@@ -27,7 +27,7 @@ pub struct Topology {
 /// A part of a topology that has one task per partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subtopology {
-    /// Topics of the user that the tasks read.
+    /// The user's topics that the tasks read.
     pub source_topics: Vec<Arc<str>>,
     /// Regular expressions for further source topics. As in Kafka 4.4, they are refused.
     pub source_regexes: Vec<Arc<str>>,
@@ -70,7 +70,7 @@ pub struct CopartitionGroup {
 pub struct ConfiguredTopology {
     /// The reason why no task can run. `None` if the topology is ready.
     pub problem: Option<Status>,
-    /// The subtopologies by id. Empty if source topics are missing or do not fit.
+    /// The subtopologies by id. Empty if source topics are missing or partition counts are incompatible.
     pub subtopologies: BTreeMap<Arc<str>, ConfiguredSubtopology>,
     /// Internal topics that do not exist, with their partition counts.
     pub missing_topics: Vec<TopicInfo>,
@@ -86,7 +86,7 @@ pub struct ConfiguredSubtopology {
 }
 
 impl Topology {
-    /// Checks the topology of a join, as far as that needs no topics.
+    /// Validates the topology of a joining member, as far as that is possible without the cluster's topics.
     ///
     /// # Errors
     /// `STREAMS_INVALID_TOPOLOGY`, or `INVALID_REQUEST` for regular expressions.
@@ -107,9 +107,9 @@ impl Topology {
     /// Derives the partition counts from the topics of `image`.
     ///
     /// # Errors
-    /// `STREAMS_INVALID_TOPOLOGY` if the counts cannot be derived with any topics.
+    /// `STREAMS_INVALID_TOPOLOGY` if the counts cannot be derived, no matter which topics exist.
     pub(crate) fn configure(&self, image: &Image) -> Result<ConfiguredTopology, ApiError> {
-        // A topology from the log has not passed `check`.
+        // A topology that was loaded from the log has not been through `check`.
         check::check_form(self)?;
         match configure::configure(self, image) {
             Ok(configured) => Ok(configured),
@@ -136,11 +136,11 @@ impl Subtopology {
     }
 }
 
-/// The reason why a topology has no partition counts.
+/// The reason why the partition counts of a topology cannot be derived.
 enum Obstacle {
-    /// The cluster's topics are missing or do not fit.
+    /// Topics are missing from the cluster or have incompatible partition counts.
     Topics(Status),
-    /// The topology is wrong with any topics.
+    /// The topology is invalid, no matter which topics exist.
     Topology(ApiError),
 }
 
@@ -154,7 +154,7 @@ fn invalid(message: impl Into<Cow<'static, str>>) -> ApiError {
     ApiError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message)
 }
 
-/// Cuts a name for a message. Valid topic names stay whole.
+/// Truncates a name for use in a message. Valid topic names are never truncated.
 fn short(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_TOPIC_NAME)]
 }

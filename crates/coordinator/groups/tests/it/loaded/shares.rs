@@ -1,4 +1,4 @@
-//! A share group with share coordinators that fail, and whose requests come late.
+//! A property test of a share group whose requests to the share coordinators fail or arrive late.
 
 use ottla_groups::share::{
     AlterShareOffsets, DeleteShareOffsets, DescribeShareGroup, DescribedShareGroup, InitializedPartitions,
@@ -13,12 +13,12 @@ const ALTERED: i64 = 7;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Bits of the second number choose topics. Without topics, the member leaves.
+    /// The member and a bit mask of its topics. Without topics, the member leaves.
     Join(u8, u8),
     Beats,
     Alter(usize),
     DeleteOffsets(usize),
-    /// The share coordinators answer.
+    /// The share coordinators respond.
     Answer,
     /// The requests time out. They may still arrive.
     TimeOut,
@@ -52,7 +52,7 @@ struct Shares {
     world: World,
     /// The state epoch of each partition that has state.
     stored: BTreeMap<TopicPartitionId, i32>,
-    /// Partitions that a member has got, and whose offsets no client has deleted.
+    /// Partitions that have been assigned to a member, and whose offsets no client has deleted since.
     used: BTreeSet<TopicPartitionId>,
     late: Vec<(TopicPartitionId, StateChange)>,
 }
@@ -166,7 +166,7 @@ impl Shares {
             |groups: &mut Groups| (describe(groups), ask(groups, InitializedPartitions("g".into())));
         let (group, initialized) = picture(&mut self.world.groups);
         if group.is_none() {
-            // A deleted group has no epoch that could fence its requests.
+            // A deleted group has no epoch that could fence its late requests, so drop them.
             self.late.clear();
         }
         if group.as_ref().is_none_or(|it| it.members.is_empty()) {
@@ -179,7 +179,7 @@ impl Shares {
         assert_eq!(picture(&mut World::load(&self.world.cluster, &log)), (group, initialized));
     }
 
-    /// Repeats steps for longer than the pauses of some failed jobs.
+    /// Repeats the step for long enough to outlast the backoff after several failed jobs.
     fn settle(&mut self, step: &Step) {
         self.world.refuses = false;
         for _ in 0..12 {

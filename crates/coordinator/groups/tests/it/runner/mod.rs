@@ -1,4 +1,4 @@
-//! Runs the commands of the scripts on a coordinator with a log in memory.
+//! Runs the commands of the golden scripts against a coordinator with an in-memory log.
 
 mod modern;
 mod share;

@@ -48,7 +48,7 @@ fn text(args: Args<'_, '_>, key: &str) -> Option<Arc<str>> {
 }
 
 impl Conversation {
-    /// Runs a line that is no request.
+    /// Runs a script line that is not a client request.
     pub(super) fn event(&mut self, name: &str, args: Args<'_, '_>) -> Result<String> {
         let mut next = |what| required(args.next_pos(), what).map(str::to_owned);
         let commands = match name {

@@ -1,4 +1,4 @@
-//! Commands of the scripts for share groups, and the answers of share coordinators.
+//! Script commands for share groups, and simulated responses of the share coordinators.
 
 use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 
@@ -61,7 +61,7 @@ impl Conversation {
         })
     }
 
-    /// Does the work that the coordinator has asked for so far.
+    /// Performs the work that the coordinator has requested so far.
     pub(super) fn finish_work(&mut self, args: Args<'_, '_>) -> Result<String> {
         let failure = args.take_key("fail").map(str::parse).transpose()?.map(ErrorCode);
         let only = args.take_key("only");

@@ -1,4 +1,4 @@
-//! Formats the records and answers of consumer groups, Streams groups and share groups.
+//! Formats the records and responses of consumer groups, Streams groups and share groups.
 
 use std::collections::BTreeMap;
 

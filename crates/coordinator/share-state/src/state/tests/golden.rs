@@ -1,4 +1,4 @@
-//! Golden scripts in `tests/golden/state`: commands go in, records and answers come out.
+//! Golden scripts in `tests/golden/state`: commands go in, records and responses come out.
 //!
 //! `P` is a partition of the only topic. A batch is `FIRST-LAST/STATE/DELIVERY_COUNT`. Commands:
 //!

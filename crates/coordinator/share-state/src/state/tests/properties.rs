@@ -125,7 +125,7 @@ proptest! {
                 models.iter().map(|(key, it)| (key.clone(), it.start, it.batches())).collect();
             prop_assert_eq!(contents(&harness.core), expected);
         }
-        // A follower or a power cut may leave an earlier log start.
+        // On a follower, or after a power failure, the log may start at an earlier offset.
         for start in 0..=harness.log_start {
             prop_assert_eq!(contents(&harness.load_from(start)), contents(&harness.core));
         }

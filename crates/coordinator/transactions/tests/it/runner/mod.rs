@@ -1,4 +1,4 @@
-//! Runs the commands of the scripts on a coordinator with a log in memory.
+//! Runs the commands of the golden scripts against a coordinator with an in-memory log.
 
 mod show;
 
@@ -25,7 +25,7 @@ pub(crate) struct Conversation {
     transactions: Option<Transactions>,
     log: Vec<Record>,
     now: i64,
-    /// Sum of all steps of the wall clock, in milliseconds.
+    /// Sum of all jumps of the wall clock, in milliseconds.
     stepped: i64,
     tokens: BTreeMap<u64, String>,
     refuse: Option<ErrorCode>,
@@ -263,7 +263,7 @@ impl Conversation {
         out
     }
 
-    /// Loads the log as the next coordinator does, from Kafka's format.
+    /// Simulates a failover: a new coordinator loads the log from Kafka's record format.
     fn restart(&mut self) -> String {
         let mut transactions = Transactions::new(self.config, self.ids.clone(), self.version);
         for record in &self.log {

@@ -1,4 +1,5 @@
-//! Copies one partition with the real [`Cursor`]. Each partition has its own requests, without a session.
+//! Mirrors one partition with the real [`Cursor`]. Each partition sends its own requests, without a fetch
+//! session.
 //!
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
@@ -19,7 +20,7 @@ use crate::{
     replica::Replica,
 };
 
-/// A partition to copy. Any change ends its cursor.
+/// A partition to mirror. If any field changes, the partition needs a new cursor.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Job {
     tp: TopicPartitionId,
@@ -29,7 +30,7 @@ pub(super) struct Job {
     source_epoch: LeaderEpoch,
 }
 
-/// Returns a real batch that stands for a simulated one. Its checksum covers the content.
+/// Encodes a simulated batch as a real one, whose checksum covers the simulated batch's `content`.
 fn encode(batch: &Batch) -> Bytes {
     let facts = &batch.facts;
     let builder = BatchBuilder::new(facts.base_offset).leader_epoch(batch.leader_epoch);
@@ -50,7 +51,7 @@ fn out_of_date() -> Problem {
 }
 
 impl Port {
-    /// Copies a partition for as long as this broker leads the copy.
+    /// Mirrors a partition for as long as this broker leads the mirrored partition.
     pub(super) async fn copy_partition(self, tp: TopicPartitionId) {
         while self.with(move |it, _| it.replicas.get(&tp).is_some_and(|it| it.partition.leads_copy())).await {
             let problem = match self.with(move |broker, _| broker.job(tp)).await {
@@ -132,7 +133,8 @@ impl Broker {
         self.link.led.get_mut(&tp).expect("only the partition's own task removes its progress")
     }
 
-    /// Returns `None` unless this broker must copy the partition, and knows its leader at the source.
+    /// Returns `None` unless this broker must mirror the partition and knows its leader in the source
+    /// cluster.
     pub(super) fn job(&self, tp: TopicPartitionId) -> Option<Job> {
         let name = &self.image.topic_by_id(tp.topic)?.name;
         let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
@@ -156,7 +158,8 @@ impl Broker {
         (copy.state == MirrorState::Mirroring && theirs.has_leader()).then_some(job)
     }
 
-    /// Returns the replica if the mirror may change the log that it has seen with this `end`.
+    /// Returns the replica if the mirror may change its log, which must still end at `end`, as it did when
+    /// the mirror last saw it.
     fn copy(&mut self, env: &Env<'_>, job: Job, end: Offset) -> Option<(&mut Replica, &mut Log)> {
         let works = !env.hangs && !env.is_full;
         self.replica(job.tp).filter(|(it, _)| works && it.partition.accepts_copy(job.terms.leader_epoch, end))

@@ -1,4 +1,5 @@
-//! Copies and lowers the offsets of the copiers' group. Simulates `groups.rs` of `ottla-mirror-manager`.
+//! Mirrors the committed offsets of the copiers' group, and lowers them to the log end during a cutover.
+//! Simulates `groups.rs` of `ottla-mirror-manager`.
 
 use std::sync::Arc;
 
@@ -55,7 +56,8 @@ impl Port {
         group_answer(self.wait(REQUEST_TIMEOUT_MS).await.remove(0))
     }
 
-    /// Returns the state of the group. `is_exact` is true for a planned switch.
+    /// Copies the group's offsets from the source, and returns the state of the group. `is_exact` is true for
+    /// a planned cutover.
     pub(super) async fn copy_offsets(&self, is_exact: bool) -> Option<Status> {
         let coordinated = self.coordinated().await;
         let mut report =
@@ -123,7 +125,8 @@ impl Port {
         Some(vec![status])
     }
 
-    /// Moves offsets back to these ends. The report has the topics' states from before that.
+    /// Lowers the committed offsets that exceed `ends`. The report shows the topics' states from before this
+    /// change.
     pub(super) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
         let mut report = self.logs().await;
         let skips = self.with(|_, env| env.has(PlantedFault::KeepHighOffsets)).await;
@@ -142,7 +145,7 @@ impl Port {
     }
 }
 
-/// Returns the state of the group, and the offsets that the copy has reached.
+/// Returns the state of the group, and its offsets clamped to what the mirrored partitions contain.
 fn clamp(offsets: &FetchedTopic, logs: &Status) -> (GroupStatus, Vec<CommitPartition>) {
     let mut status =
         GroupStatus { group: COPIERS.into(), topic: INPUT.into(), state: GroupState::Ready, offset_sum: 0 };

@@ -1,4 +1,4 @@
-//! The steps of a switch. Simulates `switch.rs` of `ottla-mirror-manager`.
+//! The steps of a mirror's cutover. Simulates `switch.rs` of `ottla-mirror-manager`.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ impl Port {
         }
     }
 
-    /// Makes those topics writable whose leaders are all ready.
+    /// Makes a topic writable once the leaders of all its partitions are ready.
     async fn finish_ready(&self, topics: &[MirroredTopic]) {
         let Compared { shortened, intact } = Compared::of(topics, &self.ask_brokers(&Action::Describe).await);
         for (topic, epoch) in shortened {
@@ -59,7 +59,7 @@ impl Port {
         }
     }
 
-    /// Writes the markers of the stopping partitions that this broker leads.
+    /// Writes the cutover markers to the partitions of the stopping topics that this broker leads.
     pub(super) async fn end_copies(&self, names: BTreeSet<String>) -> Status {
         let ended = self.with(move |broker, env| {
             let all: Vec<_> = broker.replicas.keys().copied().collect();
@@ -68,7 +68,7 @@ impl Port {
         self.secured(ended.await).await
     }
 
-    /// Compares the partitions that this broker leads with the source's present ends.
+    /// Compares the partitions that this broker leads with their current end offsets in the source cluster.
     pub(super) async fn measure(&self) -> Option<Status> {
         let view = self.refresh().await?;
         let mut ends = Vec::new();
@@ -92,7 +92,7 @@ impl Port {
         Some(self.secured(reached.await).await)
     }
 
-    /// Checks that all brokers of the source's metadata name the same leaders.
+    /// Checks that all brokers in the source cluster's metadata agree on the leaders.
     async fn confirm(&self, view: &Image) -> Option<()> {
         let ours = leaders(view);
         for broker in &ours.brokers {
@@ -104,7 +104,8 @@ impl Port {
         Some(())
     }
 
-    /// Returns a report in which these partitions are complete, if they get replicated and synced in time.
+    /// Waits until these partitions are replicated and synced. Returns a report in which those that finished
+    /// in time are marked complete.
     async fn secured(&self, partitions: Vec<TopicPartitionId>) -> Status {
         let own = self.with(|broker, _| broker.id).await;
         for &tp in &partitions {
@@ -129,7 +130,7 @@ impl Port {
         report
     }
 
-    /// Syncs the present records of a log. `None` if the log is gone, or its disk hangs.
+    /// Syncs a log up to its current end. Returns `None` if the log is gone or its disk hangs.
     pub(super) async fn sync(&self, tp: TopicPartitionId) -> Option<()> {
         let end = self.with(move |broker, _| Some(broker.replica(tp)?.1.end())).await?;
         self.wait(SYNC_MS).await;
@@ -146,7 +147,8 @@ impl Broker {
         first.is_some_and(|it| it.id == self.id) && self.has_session(env.now)
     }
 
-    /// Writes all markers of a partition. `None` unless this broker leads it, and its mirror stops.
+    /// Writes all cutover markers of a partition. Returns `None` unless this broker leads the partition and
+    /// its mirror is stopping.
     fn end_copy(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, names: &BTreeSet<String>) -> Option<()> {
         let name = names.get(&*self.image.topic_by_id(tp.topic)?.name)?;
         let copy = MirroredTopic::find(&self.image, MIRROR, name)?;

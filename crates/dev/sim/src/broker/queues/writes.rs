@@ -1,4 +1,4 @@
-//! Writes of a share partition's leader: its state, and dead letters.
+//! The writes that a share partition's leader issues: share state and dead letters.
 
 use ottla_metadata::Image;
 use ottla_replica_core::Partition;
@@ -24,7 +24,7 @@ use crate::{
 /// Time in milliseconds after which dead letters are sent again, unless they were acknowledged.
 const LETTERS_MS: i64 = 200;
 
-/// Dead letters that are on their way.
+/// Dead letters in flight.
 pub(super) struct Letters {
     id: u64,
     letters: Vec<DeadLetter>,
@@ -40,7 +40,7 @@ impl Queue {
         store.ask(env, self.id, self.key(), Command::Write(Write { key: self.key(), write }));
     }
 
-    /// Ends the write of state. Returns false if the queue must be loaded again.
+    /// Handles the result of a state write. Returns false if the share partition must be reloaded.
     pub(super) fn written(&mut self, env: &mut Env<'_>, result: Result<(), ErrorCode>) -> bool {
         let result = if env.has(PlantedFault::IgnoreFailedWrite) { Ok(()) } else { result };
         let Some(core) = &mut self.core else { return false };
@@ -82,7 +82,7 @@ impl Queue {
         self.letters = Some(Letters { id, letters, deadline: env.now.plus(LETTERS_MS) });
     }
 
-    /// Finishes the records whose dead letters the request with this id has written.
+    /// Archives the records whose dead letters were written by the request with this id.
     pub(in crate::broker) fn letters_written(&mut self, id: u64) {
         if let (Some(sent), Some(core)) = (self.letters.take_if(|sent| sent.id == id), &mut self.core) {
             core.archive(&sent.letters, Offset::MAX);

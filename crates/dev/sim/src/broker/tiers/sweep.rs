@@ -1,4 +1,5 @@
-//! Deletions in the bucket with the real rules: markers of segments, notices of topics, and the grace period.
+//! Deletes objects from the bucket with the real rules: a segment first gets a deletion marker, or a topic a
+//! deletion notice, and the objects are deleted only after the grace period.
 
 use ottla_metadata::Image;
 use ottla_tiered_core::{
@@ -21,7 +22,8 @@ fn finish(env: &Env<'_>, segment: &RemoteSegment) -> [Request; 2] {
     [Request::Delete(segment.partition, segment.id), Request::Write(finished)]
 }
 
-/// Returns the requests that mark a partition's deleted segments, or delete their objects.
+/// Returns the requests for a partition's segments that are being deleted. They write a missing deletion
+/// marker, or delete the objects once the grace period is over.
 pub(super) fn started_deletions(env: &Env<'_>, segments: &Segments) -> Vec<Request> {
     let mut markers = Markers::default();
     env.remote.markers.iter().for_each(|(id, at)| markers.note(*id, *at));
@@ -37,7 +39,8 @@ pub(super) fn started_deletions(env: &Env<'_>, segments: &Segments) -> Vec<Reque
 }
 
 impl Tiers {
-    /// Takes the next step for the topics that the image lacks. All brokers do, however old their image is.
+    /// Takes the next deletion step for each topic that is missing from the image. Every broker does this,
+    /// however stale its image is.
     pub(super) fn sweep_topics(&mut self, env: &Env<'_>, image: &Image) {
         for (tp, segments) in self.catalog.partitions().filter(|(_, segments)| !segments.is_empty()) {
             let notices = env.remote.notices.get(&tp.topic).copied().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The classic protocol with real subscriptions and assignments, so that the group can change its type.
+//! A member that uses the classic protocol. Its subscriptions and assignments have the real encoding, so that
+//! the group can be converted between classic and consumer group.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -32,11 +33,11 @@ const HEARTBEAT_MS: i64 = 120;
 /// A classic member's state since its last JoinGroup.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The generation from the JoinGroup answer.
+    /// The generation from the JoinGroup response.
     generation: i32,
     /// Only for the leader: the partition count that it has assigned.
     planned: Option<i32>,
-    /// True if the member joins again as soon as it has given up its partitions.
+    /// True if the member rejoins as soon as it has released its partitions.
     must_join: bool,
 }
 
@@ -101,7 +102,7 @@ impl ModernMember {
                 self.member_id = join.member_id;
                 self.next = env.now;
             }
-            // A generation means nothing to another coordinator.
+            // The generation is not valid at another coordinator.
             Answer::Join(_) if Some(request.from) != self.coordinator() => {
                 return Err(ErrorCode::NOT_COORDINATOR);
             }
@@ -122,14 +123,14 @@ impl ModernMember {
         Ok(())
     }
 
-    /// Starts to give up all partitions.
+    /// Starts releasing all partitions in order to rejoin.
     fn prepare_join(&mut self, env: &mut Env<'_>) {
         self.classic.must_join = true;
         self.take(env, BTreeSet::new());
         self.note_holding(env);
     }
 
-    /// Sends SyncGroup. The leader deals out the partitions, starting at a random member.
+    /// Sends SyncGroup. The leader assigns the partitions round-robin, starting at a random member.
     fn sync(&mut self, env: &mut Env<'_>, join: &JoinAnswer) {
         let count = self.partition_count();
         let members = join.members.len();

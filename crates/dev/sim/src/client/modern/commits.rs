@@ -1,4 +1,4 @@
-//! Commits with the member's epoch.
+//! Offset commits that carry the member's epoch.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
     holding::{Assignable, Source},
 };
 
-/// True for the answer to a commit without any error.
+/// True if `answer` is an OffsetCommit response without any error.
 pub(super) fn is_accepted(answer: &Answer) -> bool {
     let Answer::OffsetCommit(answer) = answer else { return false };
     answer.topics.iter().flatten().chain([&answer.error]).all(|error| *error == ErrorCode::NONE)

@@ -55,7 +55,8 @@ fn topology(topics: &[&str]) -> Topology {
 }
 
 impl ModernMember {
-    /// Returns the next heartbeat. It has all fields, unless the same coordinator has answered the last one.
+    /// Returns the next heartbeat. It contains all fields, unless the same coordinator has responded to the
+    /// previous one.
     pub(super) fn heartbeat(&self, env: &Env<'_>) -> Command {
         let confirmed = self.confirmed.as_ref().filter(|it| Some(it.from) == self.coordinator());
         let is_full = confirmed.is_none();

@@ -8,7 +8,7 @@ pub(super) enum Protocol {
     #[default]
     Consumer,
     Streams,
-    /// JoinGroup and SyncGroup. The member gives up all partitions before it joins.
+    /// JoinGroup and SyncGroup. The member releases all its partitions before it joins.
     Classic,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct Settings {
     pub(super) is_static: bool,
     /// Longest time in milliseconds between a leave or crash and the next join.
     pub(super) longest_rest_ms: i64,
-    /// True if the member leaves for good when the faults end.
+    /// True if the member leaves permanently when fault injection ends.
     pub(super) retires: bool,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Settings {
 pub(super) struct Subscription {
     pub(super) names: &'static [&'static str],
     pub(super) regex: &'static str,
-    /// The topics that `names` and `regex` stand for.
+    /// The topics that `names` and `regex` resolve to.
     pub(super) topics: &'static [&'static str],
 }
 
@@ -48,7 +48,7 @@ const ANY: &[Subscription] = &[
 impl ModernMember {
     /// Returns the members of a consumer group, a Streams group, and a group that changes its protocol.
     ///
-    /// Classic members know topics only by name. So the last group is absent if the run `deletes` topics.
+    /// Classic members know topics only by name, so the last group is omitted if the run `deletes` topics.
     pub(crate) fn all(rng: &mut Rng, deletes: bool) -> Vec<Self> {
         let consumer =
             Settings { group: "readers", subscriptions: ANY, longest_rest_ms: 800, ..Settings::default() };

@@ -68,7 +68,7 @@ async fn accepts_a_handshake_that_arrives_in_pieces() {
     }
 }
 
-/// The kernel has passed on most of the record already, so it must report its last bytes.
+/// Most of the record has already been read from the socket, so its few remaining bytes must wake the reader.
 #[tokio::test]
 async fn wakes_up_for_the_last_bytes_of_a_record() {
     let (mut client, transport, mut relay, mut socket) = connected(1 << 14).await;

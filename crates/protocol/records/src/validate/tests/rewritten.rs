@@ -1,4 +1,4 @@
-//! Tests with batches that are compressed again with the topic's codec.
+//! Tests of batches that the broker recompresses with the topic's codec.
 
 use proptest::prelude::*;
 
@@ -92,7 +92,8 @@ fn sets_timestamps() {
     let some = [record(0), RawRecord { timestamp: NOW + 1, ..record(1) }];
     let batch = rewritten(&raw(&some).with(without).build(), &to(Codec::Zstd));
     assert_eq!((batch.header.base_timestamp, batch.header.max_timestamp), (NO_TIMESTAMP, NOW));
-    // On CreateTime topics, each record gets the append time that the producer set as its timestamp.
+    // If a producer marks its batch as LogAppendTime on a CreateTime topic, each record gets the batch's
+    // maximum timestamp.
     let claim = |h: &mut crate::BatchHeader| {
         h.attributes = 0x08;
         h.max_timestamp = NOW - 5;

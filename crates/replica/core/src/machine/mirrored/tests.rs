@@ -1,4 +1,4 @@
-//! The leader of a copy, from its election to the switch.
+//! The leader of a mirrored partition, from its election to the cutover.
 
 use ottla_storage_core::{Marker, recovery::Loss, resetting};
 use ottla_types::{FinishedSwitch, ProducerEpoch, ProducerId};
@@ -119,7 +119,7 @@ fn follower_adopts_a_lower_high_watermark_only_until_the_switch_is_over() {
     assert_eq!(after_progress(None), 5);
 }
 
-/// Returns the leader of a copy with five producers.
+/// Returns the leader of a mirrored partition with five producers.
 fn with_producers() -> Partition {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Mirroring);
@@ -132,7 +132,7 @@ fn with_producers() -> Partition {
     partition
 }
 
-/// Writes at most so many markers, and returns their producers.
+/// Writes at most `most` markers, and returns their producers.
 fn mark(partition: &mut Partition, most: usize) -> Vec<(ProducerId, ProducerEpoch)> {
     let write = || {
         let producer = partition.stop_markers(SWITCH.old_ids, 1).expect("it stops").pop()?;
@@ -149,7 +149,8 @@ fn mark(partition: &mut Partition, most: usize) -> Vec<(ProducerId, ProducerEpoc
     std::iter::from_fn(write).take(most).collect()
 }
 
-/// Lets the leader of a copy switch, and lose each number of its markers.
+/// Cuts a mirrored partition over, and checks for each possible number of lost markers that the next leader
+/// writes the missing ones.
 fn check_rest_is_written(mut stopping: Partition, lose: impl Fn(Partition) -> Partition) {
     lead(&mut stopping, 200, MirrorState::Stopping);
     let all = mark(&mut stopping.clone(), usize::MAX);

@@ -1,5 +1,5 @@
-//! Reads records from the other replicas of a partition, or else from the bucket. Followers answer, too, as
-//! they do for consumers (KIP-392).
+//! Reads the records for a repair from the other replicas of a partition, or else from remote storage.
+//! Followers serve these fetches too, as they do for consumers (KIP-392).
 
 use std::{collections::HashMap, sync::Arc, task::Poll, time::Duration};
 
@@ -18,15 +18,17 @@ use tokio::runtime::Handle;
 
 use crate::{LeaderLink, RemoteLogs, RemoteRead, Replica, parts::Parts};
 
-/// Tag of the empty field that marks a Fetch request for a repair. The sender needs the permission of
-/// followers instead of the topic's. Kafka's brokers ignore it. In the response, the partition's field with
-/// this tag has the local log start, as an int64. A further byte is 1 if the high watermark is stale.
+/// Tag of the empty field that marks a Fetch request as part of a repair. Such a request is authorized like a
+/// follower's fetch instead of by the topic's ACLs. Kafka's brokers ignore the field.
+///
+/// In the response, the partition's field with this tag has the local log start, as an int64. A further byte
+/// is 1 if the high watermark is stale.
 pub const REPAIR_TAG: i32 = 0x4f54;
 
 /// Longest wait for a response or a download. The source then counts as unavailable for this attempt.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between two looks at a download, whose end wakes only long polls.
+/// Interval at which a download is polled, because its completion wakes only long polls.
 const DOWNLOAD_PAUSE: Duration = Duration::from_millis(20);
 
 /// Maximum number of bytes per request, unless one batch is larger.
@@ -43,7 +45,7 @@ pub(crate) struct Sources<'a> {
     is_stopped: &'a dyn Fn() -> bool,
     /// `None` for a broker that did not answer.
     links: HashMap<NodeId, Option<Link>>,
-    /// `None` if the partition is not tiered, or if the bucket did not answer.
+    /// `None` if the partition is not tiered, or if remote storage did not respond.
     bucket: Option<Arc<dyn RemoteLogs>>,
 }
 
@@ -53,8 +55,8 @@ impl<'a> Sources<'a> {
         Self { parts, replica, is_stopped, links: HashMap::new(), bucket }
     }
 
-    /// Returns about `bytes` of batches from `offset` on. The first of them is sound. The result is empty if
-    /// no replica has a copy, and one has compacted these batches away.
+    /// Returns about `bytes` of batches from `offset` on, of which the first has a valid checksum. The result
+    /// is empty if no replica has a copy, and at least one has removed these batches by compaction.
     pub(super) fn copy(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let offset = offset.max(self.replica.view().local_start);
         self.copy_from_replica(offset, bytes).or_else(|| self.download(offset, bytes))
@@ -82,7 +84,8 @@ impl<'a> Sources<'a> {
         copy.or_else(|| is_compacted_away.then(Bytes::new))
     }
 
-    /// Reads local records from the bucket, as a consumer would once their segment has left the disk.
+    /// Reads records from remote storage although their offsets are still local, as a consumer would once
+    /// their segment has been offloaded.
     fn download(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let bucket = self.bucket.as_ref()?;
         let log = self.replica.lineage();
@@ -102,7 +105,7 @@ impl<'a> Sources<'a> {
         None
     }
 
-    /// True if a broker serves all its committed records without damage.
+    /// True if a broker serves all its committed records without corruption.
     pub(super) fn is_healthy(&mut self, node: NodeId) -> bool {
         let mut read = SourceRead::default();
         while !(self.is_stopped)() {

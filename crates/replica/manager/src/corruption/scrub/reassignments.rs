@@ -1,4 +1,7 @@
-//! Scrubs the logs of leaders whose reassignment removes replicas (docs/adr/0062).
+//! Scrubs a leader's log before a reassignment removes other replicas (docs/adr/0062).
+//!
+//! A removed replica may have the last intact copy of a batch that is corrupt on the leader, so the
+//! reassignment waits until the leader's log is verified and any corruption is repaired.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,7 +26,7 @@ struct Scrub {
     /// `None` before the first step.
     leader_epoch: Option<LeaderEpoch>,
     next: Offset,
-    /// The log end at the first step. Later records are fresh.
+    /// The log end at the first step. Later records were only just written, and are not verified.
     end: Offset,
     has_warned: bool,
     /// Monotonic time of the next step.
@@ -68,8 +71,8 @@ impl AwaitedScrubs {
             return (!self.dir.is_offline()).then_some(PAUSE);
         }
         let Some(leader_epoch) = replica.with(|owned| owned.partition.awaited_scrub()) else {
-            // The progress stays while a replica of the move is out of sync.
-            // A large log might never pass otherwise.
+            // Keep the progress while a replica of the reassignment is out of sync, because otherwise the
+            // scrub of a large log might never finish.
             let image = self.parts.registry.image();
             let assigned = image.partition_by_id(replica.topic_id, replica.name.partition)?;
             let goes_on =
@@ -78,7 +81,7 @@ impl AwaitedScrubs {
         };
         if scrub.leader_epoch != Some(leader_epoch) {
             tracing::info!(
-                "{}: verifies its log, before a reassignment removes other replicas",
+                "{}: verifying the log before a reassignment removes other replicas",
                 replica.name
             );
             *scrub =
@@ -102,7 +105,7 @@ impl AwaitedScrubs {
         }
         if !std::mem::replace(&mut scrub.has_warned, true) {
             tracing::warn!(
-                "{} is damaged, so its reassignment removes no replica before the repair",
+                "{} is corrupt, so its reassignment removes no replica until it is repaired",
                 replica.name
             );
         }

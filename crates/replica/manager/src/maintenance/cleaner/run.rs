@@ -1,4 +1,6 @@
-//! One cleaning of one log: reads it twice, and replaces its segments group by group.
+//! Compacts one log in two passes. The first pass builds a map from each key to its latest offset in the
+//! dirty range. The second pass copies the records to keep, and replaces each group of old segments by one
+//! new segment.
 
 use std::{
     cell::Cell, hash::RandomState, io, ops::ControlFlow, slice, sync::atomic::Ordering, time::Duration,
@@ -16,14 +18,14 @@ use ottla_types::Offset;
 use super::{Taken, is_full, throttle::Pace};
 use crate::{Replica, producer_state, registry::Registry};
 
-/// Minimum number of bytes that are read at once. Smaller steps cost three times as much processor time.
+/// Minimum number of bytes that are read at a time. Smaller reads cost three times as much CPU time.
 const MIN_STEP: usize = 512 << 10;
 
 /// Longest pause for `log.cleaner.io.max.bytes.per.second`. Longer waits consist of several pauses, so that a
 /// new rate takes effect soon.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// Size of the cleaned segments in bytes.
+/// Total size in bytes of the cleaned segments, before and after the cleaning.
 pub(super) struct Cleaned {
     pub(super) before: u64,
     pub(super) after: u64,
@@ -31,7 +33,8 @@ pub(super) struct Cleaned {
 
 /// Reason why a cleaning ends early.
 pub(super) enum End {
-    /// The broker stops, or the log moves to another dir, or was truncated or removed.
+    /// The broker is shutting down, or the log is moving to another directory, or it was truncated or
+    /// removed.
     Stopped,
     Failed(Fault),
 }
@@ -43,27 +46,27 @@ impl From<Fault> for End {
 }
 
 impl End {
-    /// Returns `Stopped` if the log has lost some of `segments`. Retention, truncations and deletions of
-    /// topics remove files that a cleaning reads.
+    /// Turns an error into `Stopped` if some of `segments` are no longer part of the log. Retention,
+    /// truncation and topic deletion may remove files while a cleaning reads them, which is not a failure.
     fn unless_outdated(self, segments: &[SealedSegment]) -> Self {
         if SealedSegment::are_outdated(segments) { Self::Stopped } else { self }
     }
 }
 
-/// A cleaning with the parts that it uses.
+/// One cleaning of one log, with the state that it shares with the other threads.
 pub(super) struct Run<'a> {
     pub(super) replica: &'a Replica,
     pub(super) log: &'a Taken,
     pub(super) registry: &'a Registry,
     pub(super) pace: &'a Pace,
     pub(super) alarm: &'a Alarm,
-    /// Monotonic time until which the cleaning yields to current traffic.
+    /// Monotonic time until which the cleaning yields to client traffic.
     pub(super) yields_until: Duration,
-    /// The running transfer, which includes the work on its records.
+    /// Times the current read or write, including the processing of its records.
     pub(super) transfer: Cell<Option<Transfer<'a>>>,
     /// The error of the last segment that was skipped, because its copy did not fit on the disk.
     pub(super) skipped: Cell<Option<Fault>>,
-    /// Bytes of the maps of all threads.
+    /// Total size in bytes of the offset maps of all threads.
     pub(super) maps: &'a Gauge,
     /// This cleaning's share of `maps`.
     pub(super) map_bytes: Cell<i64>,
@@ -83,8 +86,8 @@ impl Run<'_> {
 
     fn try_clean(&self) -> Result<Cleaned, End> {
         let Taken { place, segments, dirtiness: Dirtiness { first_dirty, end, .. }, .. } = self.log;
-        // A cleaning deletes records that newer records replace, so the newer ones must be on disk first. So
-        // must the markers of their transactions, which can be anywhere after `end`.
+        // A cleaning deletes records that newer ones supersede, so the newer ones must be durable first. The
+        // same holds for the markers of their transactions, which can be anywhere after `end`.
         place.reader.sync_up_to(place.reader.log_end())?;
         let mut buffer = Vec::new();
         let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts()?);
@@ -103,7 +106,8 @@ impl Run<'_> {
             after += self.rewrite_remaining(&segments[group], &mut cleaning, &mut buffer, interval)?;
         }
         if let Some(fault) = self.skipped.take() {
-            // The skipped records have newer values in the dirty part, so that part must stay dirty.
+            // Records in the skipped segments may be superseded by records in the dirty range, so that range
+            // must stay dirty.
             return Err(fault.into());
         }
         if let Some(first) = segments.first() {
@@ -149,7 +153,8 @@ impl Run<'_> {
     fn facts(&self) -> Result<CleaningFacts, End> {
         let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(End::Stopped)?;
         let now = self.registry.clock.earliest();
-        // A new delete horizon is a timestamp, so it must not count from a time that lags.
+        // `now` is a lower bound for the time. A new delete horizon is stored as a timestamp, so it must
+        // count from the wall clock instead.
         let lag_ms = self.registry.clock.wall().since(now).max(0);
         let delete_retention_ms = self.replica.settings.load().delete_retention_ms.saturating_add(lag_ms);
         Ok(self.replica.with(|owned| {
@@ -160,15 +165,16 @@ impl Run<'_> {
                 high_watermark: owned.partition.high_watermark(),
                 last_records: producers.last_records(),
                 aborted,
-                // The limit must never grow. The keys of an unread batch are not indexed again, so a later
-                // cleaning that reads it would remove tombstones and keep their older values.
+                // This limit must never be raised. A batch above it is not read, and its keys are never
+                // indexed again, so a later cleaning that could read it would remove its tombstones but keep
+                // the older values.
                 record_limit: DEFAULT_RECORD_LIMIT,
                 memory_limit: record_limit(),
             }
         }))
     }
 
-    /// Returns the fault for the batch at byte `at`, whose records cannot be read.
+    /// Returns the error for the batch at byte `at`, whose records cannot be read.
     fn unreadable(&self, piece: Piece<'_>, at: usize, error: &BatchError) -> Fault {
         let BatchError::TooLarge { limit } = error else { return piece.damaged_at(at) };
         let cause = format!(
@@ -178,7 +184,7 @@ impl Run<'_> {
         Fault::Io { op: "compact", path: self.replica.name.to_string().into(), source }
     }
 
-    /// First pass: notes the last offset of each key in the dirty segments.
+    /// First pass: records the last offset of each key in the dirty segments.
     fn index(
         &self,
         segments: &[SealedSegment],
@@ -201,7 +207,8 @@ impl Run<'_> {
             match read {
                 Ok(true) => {}
                 Ok(false) => break,
-                // Retention has also deleted all records that this segment's keys would replace.
+                // Retention has also deleted all older records, which this segment's keys could have
+                // superseded.
                 Err(_) if segment.is_deleted() => {}
                 Err(end) => return Err(end.unless_outdated(slice::from_ref(segment))),
             }
@@ -210,8 +217,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Second pass: rewrites the segments of a group that retention has not deleted. Begins the group again
-    /// if retention deletes more of them meanwhile. Returns the new size in bytes.
+    /// Second pass: rewrites those segments of a group that retention has not deleted, and restarts the group
+    /// if retention deletes more of them in the meantime. Returns the new size in bytes.
     fn rewrite_remaining(
         &self,
         mut group: &[SealedSegment],
@@ -229,8 +236,8 @@ impl Run<'_> {
         }
     }
 
-    /// Replaces the group by one new segment. If the disk has no room for a copy of the group, replaces
-    /// each old segment by its own new one. Returns the new size in bytes.
+    /// Replaces the group by one new segment. If the disk has too little free space for a copy of the group,
+    /// rewrites its segments one by one instead. Returns the new size in bytes.
     fn rewrite_group(
         &self,
         group: &[SealedSegment],
@@ -241,7 +248,8 @@ impl Run<'_> {
         let rewritten = match SegmentRewrite::begin(group, index_interval) {
             Err(fault) if fault.is_disk_full() && group.len() > 1 => {
                 let mut alone = |segment| self.rewrite_group(segment, cleaning, buffer, index_interval);
-                // The group is outdated after its first segment, so errors are judged by segment.
+                // Replacing the first segment makes the group as a whole outdated, so each call classifies
+                // its errors by its own segment.
                 return group.chunks(1).map(&mut alone).sum();
             }
             Ok(new) => self.rewrite(new, group, cleaning, buffer),
@@ -258,7 +266,7 @@ impl Run<'_> {
         }
     }
 
-    /// Copies the records of the group that stay to the new segment, which then replaces the group. Returns
+    /// Copies the retained records of the group to the new segment, which then replaces the group. Returns
     /// the new size in bytes.
     fn rewrite(
         &self,
@@ -280,7 +288,7 @@ impl Run<'_> {
         if new.replace(self)? { Ok(size) } else { Err(End::Stopped) }
     }
 
-    /// Copies the records that stay. Returns the last header of the old segments.
+    /// Copies the retained records. Returns the last batch header of the old segments.
     fn copy(
         &self,
         group: &[SealedSegment],
@@ -298,7 +306,7 @@ impl Run<'_> {
         Ok(last)
     }
 
-    /// Writes the batches that stay. Returns the last header of the piece.
+    /// Writes the retained batches. Returns the last batch header of the piece.
     fn copy_piece(
         &self,
         piece: Piece<'_>,
@@ -325,10 +333,11 @@ impl Run<'_> {
         Ok(last)
     }
 
-    /// Forgets aborted transactions whose batches are all gone, also in the producer snapshots.
+    /// Removes the aborted transactions whose batches are all gone, also from the producer snapshots.
     ///
-    /// Fetch responses list aborted transactions. Consumers skip the producer's batches up to the abort
-    /// marker. Later cleanings remove this marker, and consumers would then skip committed records.
+    /// Fetch responses list aborted transactions, and consumers skip the producer's batches until they see
+    /// the abort marker. A later cleaning removes that marker, so consumers would skip committed records if
+    /// the transaction were still listed.
     fn forget_aborted(&self, mut first_offsets: Vec<Offset>) -> Result<(), Fault> {
         if first_offsets.is_empty() {
             return Ok(());
@@ -345,12 +354,13 @@ impl Run<'_> {
         })
     }
 
-    /// True if the cleaning leaves the disk to current traffic.
+    /// True if the cleaning is throttled in favor of client traffic.
     fn yields(&self) -> bool {
         self.registry.clock.monotonic() < self.yields_until
     }
 
-    /// False if the broker stops, the log is gone, or a move to another log dir waits for the cleaning's end.
+    /// False if the cleaning must abort, because the broker is shutting down, the log was removed, or a move
+    /// to another log directory is waiting.
     fn goes_on(&self) -> bool {
         !self.alarm.is_stopped()
             && !self.log.place.reader.is_removed()
@@ -372,7 +382,7 @@ impl Transfers for Run<'_> {
         usize::try_from(bytes).unwrap_or(0).max(MIN_STEP)
     }
 
-    /// Waits if the transfers exceed `log.cleaner.io.max.bytes.per.second`, or if they have delayed current
+    /// Pauses if the cleaner's I/O exceeds `log.cleaner.io.max.bytes.per.second`, or if it has delayed client
     /// traffic.
     fn transferred(&self, bytes: usize) -> Result<(), End> {
         // The watchdog must notice a hang, even if no client uses this disk.

@@ -4,21 +4,22 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use super::{Cleaner, run::Cleaned};
 
-/// Logs that wait longer than this time in milliseconds are not cleaned before a repair or the next start.
+/// A retry delay above this many milliseconds means that the log is not cleaned until it is repaired or the
+/// broker restarts.
 const NEVER_MS: i64 = i64::MAX / 4;
 
 /// State of the log cleaner.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CleanerStatus {
-    /// Largest share of dirty bytes of a log, from 0 to 1.
+    /// Highest dirty ratio of any log, from 0 to 1.
     pub max_dirty_ratio: f64,
-    /// Time in milliseconds since the cleaner has looked for dirty logs.
+    /// Time in milliseconds since the cleaner last searched for dirty logs.
     pub since_last_run_ms: i64,
     /// Duration of the last cleaning.
     pub last_duration: Duration,
     /// Bytes after the last cleaning, divided by the bytes before.
     pub last_recopy_ratio: f64,
-    /// Damaged logs that are not cleaned any more, by log dir: their number and bytes.
+    /// Number and total size in bytes of the corrupt logs that are no longer cleaned, by log directory.
     pub uncleanable: BTreeMap<PathBuf, (usize, u64)>,
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Plans transfers one after the other at a given rate.
+/// A rate limiter that schedules reads and writes back to back at the given rate.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     plan: Mutex<Plan>,
@@ -14,13 +14,13 @@ pub(super) struct Pace {
 struct Plan {
     /// Bytes per second.
     rate: f64,
-    /// Time at which the planned transfers are done.
+    /// Time at which all transfers so far would have finished at that rate.
     done: Duration,
 }
 
 impl Pace {
-    /// Counts `bytes` that were transferred at `now`. Returns how long to wait before the next transfer. A
-    /// new `rate` does not count earlier transfers.
+    /// Counts `bytes` that were transferred at `now`, and returns how long to wait before the next transfer.
+    /// Earlier transfers are forgotten when `rate` changes.
     pub(super) fn wait_after(&self, bytes: usize, rate: f64, now: Duration) -> Duration {
         let Ok(time) = Duration::try_from_secs_f64(bytes as f64 / rate.max(1.0)) else {
             return Duration::ZERO;

@@ -9,7 +9,7 @@ use ottla_types::{SystemClock, TopicId, TopicPartition};
 use super::*;
 use crate::ReplicaOptions;
 
-/// A log dir with one log.
+/// A log directory with one log.
 struct Disk {
     retention: Retention,
     log: Log,

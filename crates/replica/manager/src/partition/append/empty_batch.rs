@@ -1,4 +1,7 @@
 //! Lets followers reach the end of a log that ends in a gap (docs/adr/0062).
+//!
+//! Truncating a compacted log can leave its last offsets without a batch. Followers would never reach the log
+//! end offset and could not join the ISR, so the leader appends an empty batch for them to fetch.
 
 use ottla_records::{Batch, BatchBuilder};
 use ottla_replica_core::{Effects, View};
@@ -7,8 +10,8 @@ use ottla_storage_core::{BatchInfo, Origin};
 use crate::{DiskState, Replica};
 
 impl Replica {
-    /// Appends a batch without records, as compaction leaves them, unless the log has changed since `seen`.
-    /// After a failure, the follower's next fetch repeats this.
+    /// Appends a batch without records, like those that compaction leaves, unless the log has changed since
+    /// `seen`. If this fails, the follower's next fetch tries again.
     pub(crate) fn append_empty_batch(&self, seen: &View) -> Option<()> {
         let View { log_end, leader_epoch, .. } = *seen;
         let bytes = BatchBuilder::new(0).last_offset(0).build();

@@ -16,8 +16,8 @@ use crate::{
     partition::{Locked, Owned},
 };
 
-/// Unsynced bytes from which a new replica syncs in the background. That keeps its last sync short, for which
-/// the fetcher's other partitions wait.
+/// A replica that a reassignment adds starts a background sync once it has this many unsynced bytes. This
+/// shortens its final sync, which blocks the other partitions of the fetcher.
 const NEWCOMER_SYNC_BYTES: u64 = 16 << 20;
 
 /// A leader in one epoch.
@@ -33,11 +33,11 @@ pub(crate) struct FromLeader<'a> {
     pub(crate) leader: LeaderRef,
     /// The offset that was fetched: the end of the follower's log at that time.
     pub(crate) offset: Offset,
-    /// Batches, a slice of the frame. The last one may be cut off.
+    /// The batches, as a slice of the frame. The last one may be incomplete.
     pub(crate) records: &'a Bytes,
     /// High watermark of the leader.
     pub(crate) high_watermark: Offset,
-    /// Log start of the leader.
+    /// Log start offset of the leader.
     pub(crate) log_start: Offset,
     /// The frame that contains the records.
     pub(crate) frame: &'a FrameRef,
@@ -47,21 +47,21 @@ pub(crate) struct FromLeader<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FollowError {
     /// The replica follows another leader now, or its log end has changed since the request.
-    #[error("the answer is out of date")]
+    #[error("the response is out of date")]
     OutOfDate,
     /// The records are invalid.
     #[error("{0}")]
     Refused(#[from] Refusal),
-    /// The log dir failed.
+    /// The log directory has failed.
     #[error("the log dir is offline")]
     Offline,
-    /// The log dir accepts no records for now.
+    /// The log directory accepts no records for now.
     #[error("the disk is full")]
     DiskFull,
     /// The records are in the log, but the sync that `flush.messages` requires has failed.
     #[error("the records are not synced")]
     Unsynced,
-    /// The write failed but may succeed later. A part of the records may be in the log.
+    /// The write failed, but may succeed later. Some of the records may be in the log.
     #[error("{0}")]
     Fault(#[from] Fault),
 }
@@ -69,12 +69,12 @@ pub(crate) enum FollowError {
 /// An error in the records of a leader.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// A batch is damaged.
-    #[error("a batch at byte {at} of the answer is damaged: {error}")]
+    /// A batch is corrupt.
+    #[error("a batch at byte {at} of the response is corrupt: {error}")]
     Batch {
         /// Position of the batch.
         at: usize,
-        /// The damage.
+        /// What is wrong with the batch.
         error: BatchError,
     },
     /// The offsets do not increase.
@@ -120,8 +120,8 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
     Ok(parsed)
 }
 
-/// Returns the time from which the producer of a batch counts as idle. A batch that is not committed yet has
-/// just come from its client, which may retry it here after an election, however old its timestamp is.
+/// Returns the time from which the producer of a batch counts as idle. An uncommitted batch has just come
+/// from its client, however old its timestamp is, and the client may retry it here after an election.
 fn append_time(batch: &BatchInfo, sent: &FromLeader<'_>, is_mirrored: bool, wall: Millis) -> Millis {
     if is_mirrored || batch.last_offset < sent.high_watermark { batch.first_appended(wall) } else { wall }
 }
@@ -136,8 +136,8 @@ impl Replica {
         self.with(|owned| owned.partition.position())
     }
 
-    /// Appends a leader's batches unchanged, in one write. Takes over the leader's high watermark and log
-    /// start. Returns the new position.
+    /// Appends a leader's batches unchanged, in one write, and adopts the leader's high watermark and log
+    /// start offset. Returns the new position.
     ///
     /// Accepts batches that are larger than `segment.bytes`, because the setting may have been larger when
     /// the leader appended them. Kafka's follower would stop replicating the partition.
@@ -185,7 +185,7 @@ impl Replica {
                 let high_watermark = sent.high_watermark;
                 let log_start = sent.log_start;
                 owned.partition.on(now, Event::LeaderProgress { high_watermark, log_start }, &mut effects);
-                // The possible effects are another log start, and the end of a loss.
+                // This may advance the log start offset, or mark lost records as recovered.
                 self.perform(owned, &mut effects);
             }
             let wakeup = self.publish(owned, &effects);
@@ -199,13 +199,15 @@ impl Replica {
         self.place().dir.agenda.appended(bytes);
         self.traffic.add(Flow::ReplicationBytesIn, bytes);
         match result? {
-            // The disk has refused the new log start. Without a retry, the replica could not get in sync.
+            // The new log start offset could not be stored. Without a retry, the replica would never get in
+            // sync.
             it if it.log_start < sent.log_start && sent.log_start == it.log_end => Err(FollowError::DiskFull),
             position => Ok(position),
         }
     }
 
-    /// Syncs fetched records if the next Fetch must not report them otherwise. `None` if the sync fails.
+    /// Syncs fetched records if they must be durable before the next Fetch acknowledges them. `None` if the
+    /// sync fails.
     fn sync_fetched(
         self: &Arc<Self>,
         owned: &mut Locked<'_>,
@@ -213,7 +215,7 @@ impl Replica {
         records: i64,
         now: Millis,
     ) -> Option<()> {
-        // That Fetch can complete a reassignment, and Kafka's controllers wait for no other sync.
+        // The next Fetch can complete a reassignment, and Kafka's controllers do not wait for any later sync.
         let may_join = owned.is_newcomer && owned.partition.log_end() >= sent.high_watermark;
         owned.owes_sync |= may_join || self.syncs_at_once();
         if owned.is_newcomer && !may_join && self.place().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
@@ -225,8 +227,8 @@ impl Replica {
     /// Truncates or clears the log, as the leader's response requires (`Diverged`, `OutOfRange`,
     /// `MovedToRemote`).
     ///
-    /// `is_replaced` is asked under the partition's lock. It tells whether another fetcher has taken over,
-    /// whose acknowledged records a late truncation would remove.
+    /// `is_replaced` is called under the partition's lock, and tells whether another fetcher has taken over.
+    /// A late truncation would remove records which that fetcher has already acknowledged.
     pub(crate) fn correct(
         &self,
         leader: LeaderRef,

@@ -1,4 +1,5 @@
-//! Changes that a mirror makes to the log of a leader (docs/adr/0079).
+//! The changes that a mirror makes to the leader's log of a mirrored partition: appends of the source's
+//! batches, truncations, and the markers of a cutover (docs/adr/0079).
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -10,12 +11,13 @@ use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::{DiskState, FrameRef, Replica, Ticket, partition::Locked};
 
-/// Uncommitted bytes from which a mirror waits for the followers. Otherwise they could fall out of sync.
+/// Above this many uncommitted bytes, a mirror waits for the followers, which could otherwise fall out of the
+/// ISR.
 const MAX_UNCOMMITTED_BYTES: usize = 64 << 20;
-/// Most markers in one append. Further ones follow in the next.
+/// Maximum number of markers in one append.
 const MAX_MARKERS: usize = 1000;
 
-/// The end of a leader's log, as a mirror has seen it. A change fails if the log ends elsewhere by now.
+/// The end of a leader's log as the mirror last saw it. A change fails if the log no longer ends there.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnd {
     /// Epoch of the leader.
@@ -24,17 +26,17 @@ pub struct LogEnd {
     pub offset: Offset,
 }
 
-/// Reason why a mirror could not change a log. A part of the batches may be in the log.
+/// Reason why a mirror could not change a log. Some of the batches may be in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CopyError {
     /// The leader, the log end or the topic's state has changed.
     #[error("the partition has just changed in this cluster")]
     OutOfDate,
     /// The disk is full, hangs or has failed.
-    #[error("the disk of this cluster's leader is full or fails. See that broker's log")]
+    #[error("the disk of this cluster's leader is full or failing. See that broker's log")]
     Disk,
-    /// The copied producers and open transactions have filled the memory for the state of clients.
-    #[error("this cluster's leader has no memory for more producers of the source. Give it more")]
+    /// The producers and open transactions of the source have filled the memory pool for client state.
+    #[error("this cluster's leader has no memory for more producers of the source. Raise ottla.memory.bytes")]
     Memory,
 }
 
@@ -52,8 +54,8 @@ impl Replica {
         bytes.is_none_or(|bytes| bytes > MAX_UNCOMMITTED_BYTES)
     }
 
-    /// Appends checked batches of the source unchanged. With `start`, it first replaces the log by an empty
-    /// one at that offset. Waits for the disk.
+    /// Appends validated batches from the source unchanged. If `start` is set, first replaces the log by an
+    /// empty one at that offset. Blocks on the disk.
     ///
     /// # Errors
     /// [`CopyError`].
@@ -85,7 +87,7 @@ impl Replica {
         })
     }
 
-    /// Deletes the records before the source's log start, as far as they are committed here.
+    /// Deletes the records before the source's log start offset, but not beyond the local high watermark.
     pub fn follow_source_start(&self, start: Offset) {
         // The caller repeats this periodically, so a failure needs no report.
         let _ = self.change_copy(&mut |owned, effects| {
@@ -97,8 +99,8 @@ impl Replica {
         });
     }
 
-    /// Removes the records from `offset` on, which must not be [settled](Self::is_settled). Returns the
-    /// directory that keeps their segments.
+    /// Truncates the log at `offset`, which must not be [settled](Self::is_settled). Returns the directory in
+    /// which the removed segments are preserved.
     ///
     /// # Errors
     /// [`CopyError`].
@@ -111,7 +113,8 @@ impl Replica {
             let log = owned.log.as_ref().ok_or(CopyError::OutOfDate)?;
             let kept = self.place().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
             path = kept.inspect_err(|fault| self.fail(fault)).map_err(|_| CopyError::Disk)?;
-            // A write from before the topic became a copy may still wait for the sync of these records.
+            // A write from before the topic became a mirror topic may still be waiting for the sync of these
+            // records.
             let place = self.place();
             place.dir.syncer.fail_waiting(&place.reader);
             effects.truncate_to = Some(offset);
@@ -121,14 +124,16 @@ impl Replica {
         Ok(path)
     }
 
-    /// True if the record at `offset` may be in the bucket, or may have replaced an earlier one of its key.
+    /// True if the record at `offset` can no longer be truncated safely, because it may be in remote storage,
+    /// or compaction may have removed an older record of its key.
     #[must_use]
     pub fn is_settled(&self, offset: Offset) -> bool {
         let is_sealed = offset < self.place().reader.sealed_end();
         if self.tiering().is_some() {
             return is_sealed || self.copied_end(&self.view()).is_none_or(|end| offset < end);
         }
-        // Other replicas have other segments, and a backup also takes the active one.
+        // Even a record in the active segment may count, because other replicas roll at different offsets and
+        // a backup includes the active segment.
         let has_copies = self.remote().is_some() || self.peek(|owned| !owned.partition.remotes().is_empty());
         self.settings.load().cleanup_compact && (is_sealed || has_copies)
     }
@@ -167,13 +172,13 @@ impl Replica {
         })
     }
 
-    /// Writes the markers of a finished switch again, if an election has lost them. If the result is false,
-    /// the caller must plan a [`retry`](crate::disk_failures::store_retry::retry).
+    /// Rewrites the markers of a completed cutover if they were lost in an election. If the result is false,
+    /// the caller must schedule a [`retry`](crate::disk_failures::store_retry::retry).
     pub(crate) fn restore_stop_markers(self: &Arc<Self>) -> bool {
         let Some(switch) = self.peek(|owned| owned.partition.unmarked_switch()) else { return true };
         let mut aborted = |first, producer| {
             tracing::warn!(
-                "{} has lost markers of its mirror's switch. So its leader has aborted the copied transaction \
+                "{} has lost markers of its mirror's cutover, so its leader aborted the mirrored transaction \
                  of producer {producer}, from offset {first} on",
                 self.name
             );
@@ -181,8 +186,9 @@ impl Replica {
         self.end_copy(switch.old_ids, &mut aborted).is_ok()
     }
 
-    /// Returns tickets that are ready when this leader has synced its log, and all in-sync replicas have it.
-    /// `None` if it does not lead in `epoch`, or if a follower has not confirmed the high watermark yet.
+    /// Returns two [`Ticket`]s, which are ready when all in-sync replicas have the whole log and when this
+    /// leader has synced it. `None` if this broker does not lead in `epoch`, or if a follower has not
+    /// confirmed the high watermark yet.
     #[must_use]
     pub fn secure_copy(&self, epoch: LeaderEpoch) -> Option<[Ticket; 2]> {
         let is_confirmed = self.peek_unless(DiskState::Hangs, |owned| {
@@ -192,7 +198,7 @@ impl Replica {
         is_confirmed.then(|| [replicated, self.sync_ticket()])
     }
 
-    /// Runs `change` under the locks, and publishes its effects, also after an error.
+    /// Runs `change` under both locks, and publishes its effects even if it fails.
     fn change_copy(&self, change: &mut Change<'_>) -> Result<(), CopyError> {
         if self.is_offline() {
             return Err(CopyError::Disk);

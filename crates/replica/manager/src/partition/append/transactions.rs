@@ -1,4 +1,4 @@
-//! The begin and the end of transactions in a partition.
+//! Transactions in a partition: the verification before their first batch, and the marker that ends them.
 
 use std::sync::Arc;
 
@@ -50,8 +50,8 @@ impl Replica {
     /// asks the transaction's coordinator, before it appends the batch.
     #[must_use]
     pub fn verify(self: &Arc<Self>, producer: ProducerId, epoch: ProducerEpoch) -> Option<Verification> {
-        // The append fails with a retriable error. A coordinator on the same hung disk would fence the
-        // producer.
+        // Skip the verification, so that the append fails with a retriable error. A coordinator on the same
+        // hung disk would fence the producer instead.
         if self.is_offline() {
             return None;
         }
@@ -59,7 +59,7 @@ impl Replica {
         Some(Verification { replica: Arc::clone(self), producer, epoch, number })
     }
 
-    /// Writes the marker that ends a transaction. The ticket is ready when all in-sync replicas have it.
+    /// Writes the marker that ends a transaction. The [`Ticket`] is ready when all in-sync replicas have it.
     /// `transaction_version` is the transaction's `transaction.version`.
     ///
     /// # Errors
@@ -77,7 +77,8 @@ impl Replica {
         let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
         match appended {
             Ok(appended) => Ok(appended.ticket),
-            // A copy has refused the transaction's batches. Its coordinator would repeat the marker forever.
+            // A mirrored partition has rejected the transaction's batches, too. After an error, the
+            // coordinator would retry the marker forever.
             Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => Ok(Ticket::DONE),
             Err(refusal) => Err(refusal.code),
         }

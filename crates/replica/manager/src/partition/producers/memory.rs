@@ -8,7 +8,7 @@ use super::CHEAP_SNAPSHOT;
 use crate::{partition::Owned, producer_state::ProducerMemory};
 
 impl Owned {
-    /// Counts the memory of the producers after a change.
+    /// Updates the memory usage of the producer state after a change.
     pub(crate) fn count_producers(&mut self, memory: &ProducerMemory) {
         match self.partition.producers_mut() {
             Some(producers) => memory.count(producers, &mut self.producer_memory),
@@ -28,7 +28,7 @@ impl Owned {
         growth.is_admitted
     }
 
-    /// Removes producers that were idle for `after_ms`, and more if memory is short.
+    /// Removes producers that have been idle for `after_ms`, and more recent ones too if memory is low.
     pub(crate) fn expire_producers(&mut self, after_ms: i64, memory: &ProducerMemory) {
         let size = self.partition.producers().snapshot_size();
         self.partition.expire_producers(memory.clock.earliest(), after_ms);
@@ -36,7 +36,8 @@ impl Owned {
         if let Some(producers) = self.partition.producers_mut() {
             memory.shrink(producers, &mut self.producer_memory);
         }
-        // The old snapshot would keep its memory, and a start would bring its producers back.
+        // The old snapshot would keep using memory, and would bring the expired producers back at the next
+        // startup.
         if size > CHEAP_SNAPSHOT && self.partition.producers().snapshot_size() < size {
             self.snapshot_producers();
         }

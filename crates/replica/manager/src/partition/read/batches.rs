@@ -1,4 +1,4 @@
-//! Reads for share groups, which choose single batches. Only the headers are read into memory.
+//! Reads for share groups, which select individual batches. Only the batch headers are read into memory.
 
 use bytes::BytesMut;
 use ottla_net::Part;

@@ -16,7 +16,8 @@ impl Replica {
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH`;
     /// `OFFSET_NOT_AVAILABLE` if a new leader does not know its high watermark yet (KIP-207);
-    /// `REQUEST_TIMED_OUT` while a download from remote storage runs. Its end wakes the replica's long polls.
+    /// `REQUEST_TIMED_OUT` while a download from remote storage runs, whose completion wakes the replica's
+    /// long polls.
     pub fn list_offset(
         &self,
         query: OffsetQuery,
@@ -26,7 +27,8 @@ impl Replica {
         self.list_offset_within(query, isolation, current_leader_epoch, &mut |_| true)
     }
 
-    /// Same as [`list_offset`](Self::list_offset), but a search by time asks `room` for its memory.
+    /// Same as [`list_offset`](Self::list_offset), but a search by timestamp calls `room` before it allocates
+    /// memory.
     ///
     /// # Errors
     /// As `list_offset`.
@@ -54,11 +56,12 @@ impl Replica {
             Isolation::Committed => ReadAs::Committed.bound(&view),
             Isolation::Replica | Isolation::AnyReplica => view.log_end,
         };
-        // A new leader does not know the high watermark yet. Its answer could be lower than the previous
-        // leader's (KIP-207).
+        // A new leader does not know the high watermark yet, so it could return a lower offset than the
+        // previous leader did (KIP-207).
         let unknown_end = view.high_watermark < view.epoch_start
             && matches!(isolation, Isolation::Uncommitted | Isolation::Committed);
-        // Consumers compare the epoch with those of later batches. No batch of a copy has the leader's.
+        // Consumers compare this epoch with those of later batches. Mirrored batches keep the source's
+        // epochs, so none of them has this leader's.
         let own_epoch = if view.leads_copy { -1 } else { view.leader_epoch };
         let position = |offset| {
             let epoch = LeaderEpochs::new(self.place().reader.epochs()).epoch_of(offset);
@@ -113,7 +116,8 @@ impl Replica {
                 OffsetQuery::At(timestamp) => Ok(log.find_by_timestamp(timestamp, room)?),
                 _ => Ok(log.max_timestamp(room)?),
             })?;
-            // Neither search has seen a segment that left the disk between them.
+            // A segment that was offloaded between the remote and the local search was seen by neither, so
+            // both are repeated in that case.
             if !self.is_offloaded(view.local_start, &view) {
                 return Ok(hit.map(|TimestampHit { offset, timestamp, leader_epoch }| FoundOffset {
                     offset,

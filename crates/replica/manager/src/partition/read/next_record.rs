@@ -1,4 +1,4 @@
-//! Finds the record that waits for a consumer, by the headers of batches (ADR 0067).
+//! Finds the next record that a consumer would receive, by reading only batch headers (ADR 0067).
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ const MAX_SKIPPED: usize = 256;
 /// The first record in a range of offsets that an application would receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
-    /// The range has only markers, aborted transactions and gaps of compaction.
+    /// The range contains only markers, aborted transactions and gaps left by compaction.
     Nothing,
     /// A record.
     Record {
@@ -27,7 +27,8 @@ pub enum Waiting {
 }
 
 impl Replica {
-    /// Looks at local offsets, and may wait for the disk. `None` if the result is unknown.
+    /// Finds the first record in `offsets` that a consumer would receive. Searches only the local log, and
+    /// may block on the disk. `None` if the result is unknown.
     #[must_use]
     pub fn waiting(&self, mut offsets: Range<Offset>) -> Option<Waiting> {
         for _ in 0..MAX_SKIPPED {

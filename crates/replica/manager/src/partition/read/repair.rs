@@ -7,14 +7,15 @@ use ottla_types::{ErrorCode, Offset};
 use crate::{DiskState, Fetched, Replica};
 
 impl Replica {
-    /// Completes the response for a repair. Syncs its batches, because the damaged replica may give up its
-    /// own copies next. Adds batches that no leader has confirmed, if the response has no others.
+    /// Completes the response to a repair fetch. Syncs the returned batches, because the corrupt replica may
+    /// discard its own copies next. If the response has no batches, adds any that no leader has confirmed.
     pub fn serve_repair(&self, from: Offset, max_bytes: usize, fetched: &mut Fetched) {
         let is_usable = !self.is_offline() && self.disk_state() == DiskState::Answers;
         let end = fetched.end;
         if end > self.place().reader.recovery_point() {
             let sync = || self.read_log(|log| log.sync_up_to(end).map_err(ReadError::Fault));
-            // Unsynced batches still replace damaged ones, but no replica is refilled from a stale source.
+            // Unsynced batches are still good enough to replace corrupt ones, but marking this source as
+            // stale prevents a full resync from it.
             fetched.view.is_stale |= !is_usable || block_in_place(sync).is_err();
         }
         if !is_usable || !fetched.view.may_have_unconfirmed(from) {

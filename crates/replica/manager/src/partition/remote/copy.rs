@@ -1,4 +1,5 @@
-//! The leader's part in tiered storage: segments to copy, and the log start.
+//! What tiered storage needs from a leader: the segments to upload, and a way to advance the log start
+//! offset.
 
 use std::{
     collections::BTreeMap,
@@ -19,8 +20,8 @@ use crate::{
     partition::{Owned, retention},
 };
 
-/// Bytes of a segment that are read at a time. They stay in the processor's cache for the checksums and the
-/// copy.
+/// Number of bytes that are read from a segment at a time, few enough to stay in the CPU cache for the
+/// checksums and the upload.
 const STEP_BYTES: usize = 512 << 10;
 
 /// The state of a leader's log at one moment.
@@ -34,18 +35,18 @@ pub struct LeaderLog {
     pub segments: Vec<StoredSegment>,
     /// The last stable offset.
     pub last_stable_offset: Offset,
-    /// The limits of the whole log, remote and local.
+    /// The retention limits of the whole log, remote and local.
     pub retention: RetentionLimits,
 }
 
-/// A sealed segment, with all that its copy needs.
+/// A sealed segment, with everything that is needed to upload it.
 #[derive(Debug)]
 pub struct SegmentCopy {
     /// From its base offset to the base offset of the next segment.
     pub offsets: Range<Offset>,
     /// Size in bytes.
     pub size: u64,
-    /// The state of the log at its end.
+    /// The state of the log at the end of the segment.
     pub end: SegmentEnd,
     replica: Arc<Replica>,
     sealed: SealedSegment,
@@ -56,7 +57,7 @@ fn leads(owned: &Owned, epoch: LeaderEpoch) -> bool {
 }
 
 impl Replica {
-    /// Returns the state of the log. `None` if this broker does not lead, or its disk does not answer.
+    /// Returns the state of the log. `None` if this broker does not lead, or if its disk does not respond.
     #[must_use]
     pub fn leader_log(&self) -> Option<LeaderLog> {
         let now = self.clock.wall();
@@ -80,8 +81,8 @@ impl Replica {
         segments.map(|one| (one.base_offset, Millis(one.first_timestamp))).collect()
     }
 
-    /// Prepares the copy of the sealed segment at `base`. May wait for the disk. `None` if this broker does
-    /// not lead in `epoch`, the segment is gone, or a repair must restore a marker first.
+    /// Prepares the upload of the sealed segment at `base`. May block on the disk. `None` if this broker does
+    /// not lead in `epoch`, the segment is gone, or a repair must first restore a transaction marker.
     #[must_use]
     pub fn segment_copy(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentCopy> {
         let sealed =
@@ -91,7 +92,7 @@ impl Replica {
             if !leads(owned, epoch)
                 || self.may_lack_aborts.load(Ordering::Acquire)
                 || owned.partition.local_start() >= offsets.end
-                // Readers would take an open transaction for an aborted one.
+                // Readers of the remote segment would mistake an open transaction for an aborted one.
                 || owned.partition.producers().open_before(offsets.end).next().is_some()
             {
                 return None;
@@ -118,19 +119,20 @@ impl Replica {
         });
     }
 
-    /// Moves the log start to `to` if it is lower, and syncs it. May wait for the disk. False if this broker
-    /// does not lead in `epoch`, or the disk fails.
+    /// Advances the log start offset to `to` if it is lower, and syncs it. May block on the disk. False if
+    /// this broker does not lead in `epoch`, or if the disk fails.
     #[must_use]
     pub fn expire_remote(&self, epoch: LeaderEpoch, to: Offset) -> bool {
         let advance = |owned: &mut Owned| leads(owned, epoch).then(|| self.advance_log_start(owned, to));
-        // A replica on a hung disk does not hear of new leaders.
+        // A replica on a hung disk is not told about new leaders, so it may wrongly think that it still
+        // leads.
         let Some(wakeup) = (!self.is_offline()).then(|| self.with(advance)).flatten() else { return false };
         self.wake(wakeup);
         self.view().log_start >= to && self.sync_log_start()
     }
 }
 
-/// Reads without pauses. The receiver of the bytes sets the pace.
+/// Reads a segment without throttling, because the receiver of the bytes sets the pace.
 struct Steps;
 
 impl Transfers for Steps {
@@ -146,13 +148,13 @@ impl Transfers for Steps {
 }
 
 impl SegmentCopy {
-    /// Reads the segment, and waits for the disk. Passes runs of whole batches to `each`, with their headers.
-    /// Returns false if `each` has ended the reading. Offsets and epochs are verified last, so only
-    /// `Ok(true)` proves the bytes.
+    /// Reads the segment, blocking on the disk, and passes runs of whole batches to `each`, along with their
+    /// headers. Returns false if `each` stopped the read. Offsets and epochs are verified last, so the bytes
+    /// are known to be valid only after `Ok(true)`.
     ///
     /// # Errors
-    /// `KAFKA_STORAGE_ERROR` after damage, whose repair then begins. `NOT_LEADER_OR_FOLLOWER` if the segment
-    /// is gone.
+    /// `KAFKA_STORAGE_ERROR` if the segment is corrupt, which also starts its repair.
+    /// `NOT_LEADER_OR_FOLLOWER` if the segment is gone.
     pub fn read(
         &self,
         mut each: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,

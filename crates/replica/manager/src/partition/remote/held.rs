@@ -1,4 +1,9 @@
-//! Elected replicas that wait until tiered storage has compared them with the bucket (docs/adr/0041).
+//! Pending leaders: replicas that are elected, but do not serve until tiered storage has compared their logs
+//! with the bucket (docs/adr/0041).
+//!
+//! After an unclean election or a crash, the local log may end before the remote segments do. Leading at once
+//! would reuse their offsets and hide those records. This file has the operations with which tiered storage
+//! repairs such a log first.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -14,21 +19,22 @@ use tokio::sync::Notify;
 
 use crate::{DiskState, Replica, partition::Owned};
 
-/// The end of a transaction that is open after the last copied segment.
+/// The outcome for a transaction that is still open after the last uploaded segment.
 const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
 
-/// An elected replica that does not lead yet. [`release`](crate::ReplicaManager::release) lets it lead.
+/// A pending leader: an elected replica that does not serve yet. [`release`](crate::ReplicaManager::release)
+/// lets it lead.
 #[derive(Clone, Debug)]
 pub struct Held {
     /// The replica.
     pub replica: Arc<Replica>,
     /// The epoch in which the replica is elected.
     pub leader_epoch: LeaderEpoch,
-    /// The reason.
+    /// Why the log must be compared with the bucket.
     pub doubt: Doubt,
 }
 
-/// The held replicas that tiered storage has not taken yet, at most one for each partition.
+/// The pending leaders that tiered storage has not picked up yet, at most one for each partition.
 #[derive(Default)]
 pub(crate) struct NewlyHeld {
     waiting: Mutex<HashMap<TopicPartitionId, Held>>,
@@ -48,7 +54,7 @@ impl NewlyHeld {
 }
 
 impl Held {
-    /// True if the replica is still held in this epoch.
+    /// True if the replica is still a pending leader in this epoch.
     #[must_use]
     pub fn lasts(&self) -> bool {
         let view = self.replica.view();
@@ -61,14 +67,15 @@ impl Held {
         self.replica.place().reader.sealed_end()
     }
 
-    /// Returns the state of the log. `None` if the disk does not answer.
+    /// Returns the state of the log. `None` if the disk does not respond.
     #[must_use]
     pub fn log(&self) -> Option<HeldLog> {
         self.replica.with_unless(DiskState::Stalls, |owned| HeldLog::of(&owned.partition))
     }
 
-    /// Replaces the local log by an empty one after `head`, and aborts the head's open transactions. Waits
-    /// for the disk. False if the hold is over, or the disk fails.
+    /// Replaces the local log by an empty one that starts after the remote prefix `head`, and aborts the
+    /// transactions that are open there. Blocks on the disk. False if the replica is no longer pending, or if
+    /// the disk fails.
     #[must_use]
     pub fn continue_after(&self, head: RemoteHead) -> bool {
         let end = head.local_start;
@@ -81,8 +88,8 @@ impl Held {
         changed.is_some() && self.replica.sync_log_start()
     }
 
-    /// Moves the log start to `to`, and syncs it. Waits for the disk. False if the hold is over, or the disk
-    /// fails.
+    /// Advances the log start offset to `to`, and syncs it. Blocks on the disk. False if the replica is no
+    /// longer pending, or if the disk fails.
     #[must_use]
     pub fn advance_start(&self, to: Offset) -> bool {
         let changed = self.change(|owned, effects| {
@@ -93,8 +100,9 @@ impl Held {
         changed.is_some() && self.replica.sync_log_start()
     }
 
-    /// Puts the remote records of `head` and the [`filler`] before the local log. Waits for the disk. `None`
-    /// if the hold is over, the local start has moved, or the disk fails.
+    /// Prepends the remote prefix `head` and the placeholder batches from [`filler`] to the local log. Blocks
+    /// on the disk. `None` if the replica is no longer pending, the local log start offset has moved, or the
+    /// disk fails.
     #[must_use]
     pub fn attach_head(&self, head: &RemoteHead, filler: &[Stamped]) -> Option<()> {
         let end = filler.last().map_or(head.local_start, |last| last.header.next_offset());
@@ -111,7 +119,8 @@ impl Held {
         })
     }
 
-    /// Changes the log, and publishes the result. `None` if the hold is over, or the change fails.
+    /// Changes the log and publishes the result. `None` if the replica is no longer pending, or if the change
+    /// fails.
     pub(super) fn change(&self, change: impl FnOnce(&mut Owned, &mut Effects) -> Option<()>) -> Option<()> {
         let (result, wakeup) = self.replica.with_unless(DiskState::Stalls, |owned| {
             let mut effects = Effects::default();
@@ -123,12 +132,14 @@ impl Held {
         result
     }
 
-    /// Writes lost markers again. The coordinators have completed these transactions, and send no others.
+    /// Writes abort markers in place of lost ones, because the coordinators have completed these transactions
+    /// and will not send markers again.
     fn abort_open_transactions(&self, owned: &mut Owned, effects: &mut Effects) -> Option<()> {
         let wall = self.replica.clock.wall();
         let markers =
             aborts(owned.partition.producers(), owned.partition.log_end(), self.leader_epoch, wall)?;
-        // A copy gets the true markers from its source, or aborts at its switch.
+        // A mirrored partition gets the real markers from its source, or aborts the transactions at its
+        // cutover.
         if markers.is_empty() || self.replica.settings.load().is_copy() {
             return Some(());
         }
@@ -152,9 +163,9 @@ fn aborts(producers: &ProducerTable, base: Offset, epoch: LeaderEpoch, time: Mil
     markers.collect()
 }
 
-/// Returns batches without data for the lost offsets between `head` and `end`. They abort the head's open
-/// transactions, which a later marker could commit otherwise. `None` if the offsets are too few for that, or
-/// too many for a segment.
+/// Returns placeholder batches for the lost offsets between `head` and `end`. They abort the transactions
+/// that are open in `head`, which a later marker could otherwise commit. `None` if the gap has too few
+/// offsets for these markers, or too many for one segment.
 #[must_use]
 pub fn filler(head: &RemoteHead, end: Offset, time: Millis) -> Option<Vec<Stamped>> {
     if i32::try_from(end - head.local_start).ok()? == 0 {
@@ -164,7 +175,7 @@ pub fn filler(head: &RemoteHead, end: Offset, time: Millis) -> Option<Vec<Stampe
     let lost = LostMarkers::new(&head.producers, Some(head.local_start..end));
     let Substitutes { by_gap, undecided } = lost.decide(&Outcomes::default());
     let mut markers = by_gap.concat();
-    // The snapshot of a copy may lack the producer's batches, and so their time.
+    // The snapshot of a remote segment may lack the producer's batches, and therefore their timestamps.
     markers.iter_mut().for_each(|marker| marker.batch.max_timestamp = time);
     undecided.is_empty().then(|| recovery::filler(&(head.local_start..end), &markers, epoch))
 }

@@ -1,6 +1,7 @@
-//! Writes the backup of a compacted partition into its held replica (docs/adr/0042).
+//! Restores the backup of a compacted partition into the log of its pending leader (docs/adr/0042).
 //!
-//! Each step waits for the disk. It returns `None` if the hold is over, or if the disk fails or is full.
+//! Each step blocks on the disk, and returns `None` if the replica is no longer pending, or if the disk fails
+//! or is full.
 
 use ottla_records::Stamped;
 use ottla_replica_core::Event;
@@ -18,8 +19,8 @@ impl Replica {
 }
 
 impl Held {
-    /// Replaces the log by an empty one at `start`. The log counts as lost until the replica leads, so a
-    /// restart repeats an unfinished refill.
+    /// Replaces the log by an empty one at `start`. The log is flagged as having lost records until the
+    /// replica leads, so an unfinished restore is repeated after a restart.
     #[must_use]
     pub fn begin_refill(&self, start: Offset) -> Option<()> {
         self.change(|owned, effects| {
@@ -30,7 +31,7 @@ impl Held {
         })
     }
 
-    /// Appends at least one batch. The batches have rising offsets, and belong to no transaction.
+    /// Appends at least one batch. The batches must have increasing offsets and belong to no transaction.
     #[must_use]
     pub fn refill(&self, batches: &[Stamped]) -> Option<()> {
         let replica = &*self.replica;
@@ -51,7 +52,7 @@ impl Held {
         })
     }
 
-    /// Commits the refilled records. `log_start` may be within the first batch.
+    /// Commits the restored records. `log_start` may be within the first batch.
     #[must_use]
     pub fn end_refill(&self, log_start: Offset) -> Option<()> {
         self.change(|owned, effects| {

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
 use ottla_net::peer::{Connections, Peer, PeerError, PeerId};
 use ottla_types::NodeId;
 
-/// Reason why a leader did not answer, for the log.
+/// Reason why a request to a leader failed, for the log.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct LinkError(pub String);

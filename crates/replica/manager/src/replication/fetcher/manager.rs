@@ -46,7 +46,7 @@ impl Following {
     pub(crate) const NONE: Self = Self { leader: NO_LEADER, leader_epoch: -1 };
 }
 
-/// Address and registration of a broker. If one of them changes, connections are replaced.
+/// Address and epoch of a broker. If either changes, the connections to that broker are replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Endpoint {
     host: Arc<str>,
@@ -192,7 +192,8 @@ impl Replication {
         self.memory.set_fetchers(fetchers.tasks.len());
     }
 
-    /// Tells a replica's fetcher that the log was changed from outside.
+    /// Tells a replica's fetcher that something else has changed the log, so that it continues from the new
+    /// position.
     pub(crate) fn moved(&self, replica: &Replica) {
         let position = replica.position();
         let epoch = replica.view().leader_epoch;
@@ -204,9 +205,10 @@ impl Replication {
         }
     }
 
-    /// Replaces the tasks that wait for the disk of this dir, so that their partitions in other dirs go on.
+    /// Replaces the tasks that are blocked on the disk of this directory, so that their partitions in other
+    /// directories continue.
     pub(crate) fn replace_fetchers_in(&self, dir: usize) {
-        // The holder of the lock may wait for the same disk. The next call then does the work.
+        // The holder of the lock may be blocked on the same disk. In that case, the next call does the work.
         if let Some((parts, fetchers)) = self.parts.get().zip(self.fetchers.try_lock()) {
             fetchers.tasks.values().for_each(|task| task.replace_if_in(dir, &parts.runtime));
         }
@@ -246,8 +248,9 @@ impl Replication {
         self.fetchers.lock().tasks.values().map(|task| task.core.lock().max_lag()).fold(0, i64::max)
     }
 
-    /// Returns each followed leader, with the time of its last response to any fetcher. Empty while the
-    /// fetchers are locked: the holder of the lock may wait for a disk, and the caller must not.
+    /// Returns each followed leader, with the time of its last response to any fetcher. Empty if the fetchers
+    /// are locked, because the holder of the lock may be blocked on a disk, and the caller must not wait for
+    /// that.
     pub(crate) fn leader_responses(&self) -> HashMap<NodeId, Millis> {
         let mut responses: HashMap<NodeId, Millis> = HashMap::new();
         let Some(fetchers) = self.fetchers.try_lock_for(LOCK_WAIT) else { return responses };

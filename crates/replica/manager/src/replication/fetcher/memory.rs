@@ -1,4 +1,4 @@
-//! Divides the memory for responses of leaders among the fetchers, and counts its use.
+//! Divides the memory pool for Fetch responses among the fetchers, and tracks its use.
 
 use std::sync::{
     Arc,
@@ -31,7 +31,7 @@ impl FetcherMemory {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Counts a response until the result is dropped.
+    /// Counts the memory of a response until the returned value is dropped.
     pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Arc<HeldResponse> {
         self.used.fetch_add(bytes, Ordering::Relaxed);
         Arc::new(HeldResponse { frame: FrameRef::new(bytes), bytes, memory: Arc::clone(self) })

@@ -1,4 +1,4 @@
-//! Writes a follower's requests and reads the responses.
+//! Builds a follower's requests and parses the responses.
 
 use bytes::Bytes;
 use ottla_codec::messages::{
@@ -14,7 +14,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartitio
 
 use crate::registry::Registry;
 
-/// Writes a Fetch as Kafka 4.4's followers send it.
+/// Builds a Fetch request as Kafka 4.4's followers send it.
 pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionRequest) -> FetchRequest {
     let config = registry.config();
     let limits = &config.replica_fetch;
@@ -106,7 +106,7 @@ pub(super) const EARLIEST_LOCAL: i64 = -4;
 /// Timestamp that requests the first offset that is not in remote storage (KIP-1023).
 pub(super) const FIRST_UNCOPIED: i64 = -6;
 
-/// Writes a ListOffsets request for partitions with their leader epochs and timestamps.
+/// Builds a ListOffsets request for partitions with their leader epochs and timestamps.
 pub(super) fn list_offsets(
     node: NodeId,
     partitions: &[(&TopicPartition, LeaderEpoch, i64)],
@@ -139,7 +139,7 @@ pub(super) fn offset_of(
     (one.error_code == 0 && one.offset >= 0).then_some((one.offset, one.leader_epoch))
 }
 
-/// Writes a request for the end of `epoch` to the leader of `leader_epoch`.
+/// Builds an OffsetForLeaderEpoch request, which asks the leader of `leader_epoch` where `epoch` ends.
 pub(super) fn end_of_epoch(
     node: NodeId,
     name: &TopicPartition,
@@ -156,7 +156,7 @@ pub(super) fn end_of_epoch(
     OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(node)).with_topics(vec![topic])
 }
 
-/// Reads the answer to [`end_of_epoch`]. `None` after an error.
+/// Parses the response to [`end_of_epoch`]. `None` after an error.
 pub(super) fn epoch_end(response: &OffsetForLeaderEpochResponse) -> Option<EpochEnd> {
     let one = response.topics.first()?.partitions.first().filter(|one| one.error_code == 0)?;
     Some(EpochEnd { epoch: one.leader_epoch, end_offset: one.end_offset })

@@ -33,14 +33,14 @@ use crate::{
     replication::throttle::Throttles,
 };
 
-/// Time in ms between two checks whether a disk hangs, while its sync is awaited.
+/// Interval in milliseconds at which a fetcher that waits for a sync checks whether the disk hangs.
 const SYNC_CHECK_MS: i64 = 500;
 
 /// One fetcher of one leader.
 pub(super) struct FetcherDriver {
     pub(super) leader: NodeId,
     pub(super) core: Mutex<Core>,
-    /// Weak, so that a waiting task does not keep log dirs locked.
+    /// Weak, so that a waiting task does not keep the log directories locked.
     registry: Weak<Registry>,
     clock: Arc<dyn Clock>,
     throttles: Arc<Throttles>,
@@ -106,7 +106,7 @@ impl FetcherDriver {
         self.stopped.load(Ordering::Acquire)
     }
 
-    /// Begins a new run of the task.
+    /// Spawns a new task for this fetcher.
     pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
         let task = Arc::clone(self);
         let turn = Arc::new(Turn::new());
@@ -115,10 +115,10 @@ impl FetcherDriver {
         ottla_service::Task::start_on(runtime, "replica-fetcher", work).detach();
     }
 
-    /// Begins a new run if the present one uses this log dir now.
+    /// Spawns a replacement task if the current one is in a call to the disk of this log directory.
     pub(super) fn replace_if_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
         if self.turn.lock().replace_if_in(dir) {
-            // The old run leaves the rest of its response unapplied.
+            // The old task will not apply the rest of its response.
             self.core.lock().interrupted(self.clock.ticks());
             self.start(runtime);
         }
@@ -198,7 +198,7 @@ impl FetcherDriver {
     }
 
     async fn await_syncs(&self, tickets: Vec<(Weak<Replica>, TopicPartitionId, Ticket)>) {
-        // The last ticket is done last, so the task wakes about once.
+        // The last sync completes last, so waiting in reverse order wakes the task about once.
         for (replica, key, ticket) in tickets.iter().rev() {
             let hangs = || replica.upgrade().is_some_and(|replica| replica.place().dir.hangs());
             while ticket.ready().is_none() && !hangs() {
@@ -280,13 +280,14 @@ impl FetcherDriver {
             }
         }
         self.truncate(turn, diverged, now)?;
-        // The next request reports the new log starts. The leader relies on them, so they must be on disk.
+        // The next request reports the new log start offsets. The leader relies on them, so they must be
+        // durable first.
         for (replica, epoch) in moved {
             let start = replica.view().log_start;
             if turn.with(&replica, || replica.sync_log_start())? {
                 self.core.lock().log_start_synced(&replica.id(), epoch, start);
             } else {
-                // After the pause, the leader answers for the partition again, and so the sync is repeated.
+                // After the backoff, the partition is fetched again, which also retries the sync.
                 self.core.lock().pause(&replica.id(), false, now);
             }
         }
@@ -301,7 +302,7 @@ impl FetcherDriver {
         })
     }
 
-    /// Returns a partition of a response with its replica, unless the replica must not get it.
+    /// Pairs a partition of a response with its replica. `None` if the response must not be applied to it.
     fn accept(
         &self,
         registry: &Registry,
@@ -375,9 +376,10 @@ impl FetcherDriver {
         let key = replica.id();
         match error {
             FollowError::Offline => return self.core.lock().failed(&key),
-            // A fetch from the new log end would acknowledge the records.
+            // Keep the old fetch offset, because a fetch from the new log end would acknowledge the unsynced
+            // records.
             FollowError::Unsynced => return self.core.lock().pause(&key, false, now),
-            // The log dir reports a full disk itself.
+            // A full disk is already logged by the log directory.
             FollowError::OutOfDate | FollowError::DiskFull => {}
             FollowError::Refused(_) | FollowError::Fault(_) => tracing::error!(
                 "{}: the records that leader {} sent in epoch {epoch} are not appended: {error}",

@@ -1,4 +1,4 @@
-//! Truncates or clears many logs at the same time, so that they share their waits for the disk (ADR 0051).
+//! Truncates or clears many logs in parallel, so that their waits for the disk overlap (ADR 0051).
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use crate::{
     partition::append::follower::{FollowError, LeaderRef},
 };
 
-/// A change of a log that its leader's response requires.
+/// A truncation or reset of a log, as required by the leader's response.
 pub(super) struct Correction<'a> {
     pub(super) replica: &'a Replica,
     pub(super) leader: LeaderRef,
     pub(super) event: Event,
 }
 
-/// Applies the corrections, one log dir after the other. Returns the new positions in the same order.
+/// Applies the corrections, one log directory at a time. Returns the new positions in the order of the input.
 pub(super) fn apply(
     turn: &Turn,
     corrections: Vec<Correction<'_>>,

@@ -1,4 +1,8 @@
-//! One run of a fetcher's task. A run that waits for a stalled disk is replaced by a new one.
+//! Lets the watchdog replace a fetcher task that is blocked on a stalled disk.
+//!
+//! A fetcher serves partitions in several log directories, so one blocked call would stop all of them, and
+//! that call cannot be canceled. The task therefore records in a [`Turn`] which directory it is using. The
+//! watchdog can mark that task as replaced and start a new one, and the old task exits when its call returns.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,10 +11,10 @@ use crate::Replica;
 const ELSEWHERE: usize = usize::MAX;
 const REPLACED: usize = usize::MAX - 1;
 
-/// The number of the log dir that a run uses now, or one of the constants.
+/// The number of the log directory that a task is currently using, or `ELSEWHERE` or `REPLACED`.
 pub(super) struct Turn(AtomicUsize);
 
-/// Error of a run that was replaced. It must end, and not touch the fetcher's state any more.
+/// The error of a task that was replaced. It must exit without touching the fetcher's state again.
 pub(super) struct Replaced;
 
 impl Turn {
@@ -25,12 +29,12 @@ impl Turn {
         if self.0.swap(ELSEWHERE, Ordering::AcqRel) == REPLACED { Err(Replaced) } else { Ok(result) }
     }
 
-    /// True if the run was replaced during the present call of [`with`](Self::with).
+    /// True if the task was replaced during the current call to [`with`](Self::with).
     pub(super) fn is_replaced(&self) -> bool {
         self.0.load(Ordering::Acquire) == REPLACED
     }
 
-    /// Marks the run as replaced if it uses this dir now. Returns true then.
+    /// Marks the task as replaced if it is currently using this directory. Returns true in that case.
     pub(super) fn replace_if_in(&self, dir: usize) -> bool {
         self.0.compare_exchange(dir, REPLACED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }

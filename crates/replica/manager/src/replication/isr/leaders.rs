@@ -1,4 +1,5 @@
-//! Leader replicas with followers on other brokers. Upkeep checks only these for lagging followers.
+//! The set of leader replicas that have followers. The periodic check for lagging followers visits only
+//! these.
 
 use std::{
     collections::HashMap,

@@ -78,24 +78,25 @@ pub struct Cluster {
     short_polls: watch::Sender<bool>,
     /// Opened connections, from one broker to another.
     pub links: Mutex<Vec<(NodeId, NodeId)>>,
-    /// `replica.fetch.max.bytes` of brokers that start later. A response then has room for ten partitions.
+    /// `replica.fetch.max.bytes` of brokers that start later. Their limit for a whole response is ten times
+    /// as much.
     pub fetch_max_bytes: Mutex<Option<i32>>,
     pub fetches: FetchCounts,
-    /// The error with which the controller refuses reports of log dirs.
+    /// The error with which the controller rejects AssignReplicasToDirs.
     pub dirs_error: Mutex<Option<ErrorCode>>,
 }
 
-/// Numbers of the followers' fetches.
+/// Counters of the followers' Fetch requests.
 #[derive(Default)]
 pub struct FetchCounts {
     pub with_records: AtomicU32,
-    /// Requests without a wait.
+    /// Requests with a maximum wait of 0.
     pub ahead: AtomicU32,
     /// Partitions whose fetch offset was beyond the follower's log end, when the request was sent.
     pub early: AtomicU32,
 }
 
-/// Returns the id of a broker's log dir in [`Cluster::start_with_dirs`].
+/// Returns the id of a broker's log directory in [`Cluster::start_with_dirs`].
 pub fn dir_id(node: NodeId) -> Uuid {
     Uuid::from_u128(1000 + u128::from(node.unsigned_abs()))
 }
@@ -118,7 +119,7 @@ impl Cluster {
         Self::build(nodes, partitions, lag_ms, wait_max_ms, false)
     }
 
-    /// Starts brokers with one partition, and a controller that knows their log dirs.
+    /// Starts brokers with one partition, and a controller that knows their log directories.
     pub fn start_with_dirs(nodes: i32, lag_ms: i64) -> Arc<Self> {
         Self::build(nodes, 1, lag_ms, 100, true)
     }
@@ -258,7 +259,7 @@ impl Cluster {
         manager.halt();
         let weak = Arc::downgrade(&manager);
         drop(manager);
-        // Current requests hold the broker for a moment, and its fetchers hold the log dir.
+        // Running requests briefly keep a reference to the broker, and its fetchers to the log directory.
         let lock = std::fs::File::open(self.dirs[&node].path().join(".lock")).expect("opens");
         let is_unlocked = || flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok();
         self.until("the killed broker is unused", || weak.strong_count() == 0 && is_unlocked()).await;
@@ -267,7 +268,7 @@ impl Cluster {
         self.fence(node);
     }
 
-    /// Removes a broker from in-sync sets that have other members, and makes those lead.
+    /// Removes a broker from each ISR that has other members, and moves its leaderships to those.
     pub fn fence(&self, node: NodeId) {
         let _deciding = self.deciding.lock();
         let topic = self.image.lock().topic_by_id(TOPIC).cloned().expect("there");
@@ -287,7 +288,7 @@ impl Cluster {
         self.publish();
     }
 
-    /// Makes `node` lead. The in-sync set stays the same.
+    /// Makes `node` the leader, without changing the ISR.
     pub fn lead(&self, number: i32, node: NodeId) {
         let _deciding = self.deciding.lock();
         let mut after = self.partition(number);
@@ -311,12 +312,12 @@ impl Cluster {
         Partition::clone(self.image.lock().partition_by_id(TOPIC, number).expect("there"))
     }
 
-    /// Returns the path of a broker's log dir.
+    /// Returns the path of a broker's log directory.
     pub fn path(&self, node: NodeId) -> &std::path::Path {
         self.dirs[&node].path()
     }
 
-    /// Notes the log dir that a broker has reported for its replica.
+    /// Records the log directory that a broker has reported for its replica.
     fn assign_dir(&self, node: NodeId, number: i32, dir: Uuid) {
         let _deciding = self.deciding.lock();
         let mut after = self.partition(number);
@@ -345,7 +346,8 @@ impl Cluster {
         };
     }
 
-    /// Ends long polls soon from now on. Followers get a new high watermark only with an answer.
+    /// Shortens all long polls from now on, because followers learn a new high watermark only from a
+    /// response.
     pub fn shorten_polls(&self) {
         self.short_polls.send_replace(true);
     }
@@ -550,7 +552,8 @@ impl Link {
 
     async fn answer(&self, mut request: FetchRequest) -> Result<FetchResponse, LinkError> {
         self.count(&request);
-        // Takes the place of a session's order: partitions that have got the fewest records come first.
+        // Imitates the rotation of a fetch session: partitions that have received the fewest records come
+        // first.
         request.topics.iter_mut().for_each(|topic| topic.partitions.sort_by_key(|one| one.fetch_offset));
         let mut deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         let mut arrived = true;

@@ -1,4 +1,4 @@
-//! The settings of the cleaner, and cleanings beside retention.
+//! The settings of the cleaner, and cleanings that run concurrently with retention.
 
 use ottla_config::BrokerConfig;
 
@@ -21,8 +21,8 @@ fn reconfigure(manager: &Arc<ReplicaManager>, change: impl FnOnce(&mut BrokerCon
     manager.apply_image(&manager.image(), &config);
 }
 
-/// Sets `log.cleaner.io.max.bytes.per.second`. The clock stands still, so each transfer waits longer than the
-/// one before.
+/// Sets `log.cleaner.io.max.bytes.per.second`. The test clock does not advance, so each transfer waits longer
+/// than the one before.
 fn set_rate(manager: &Arc<ReplicaManager>, rate: f64) {
     reconfigure(manager, |config| config.cleaner.io_max_bytes_per_second = rate);
 }
@@ -77,7 +77,7 @@ fn goes_on_when_retention_meets_the_second_pass() {
     assert_eq!((replica.view().log_start, offsets(&replica)), (85, (85..90).chain(94..106).collect()));
 }
 
-/// A start after a crash removes only the old segments that the new one reaches.
+/// Recovery after a crash removes only those old segments that the new segment overlaps.
 #[test]
 fn reaches_last_old_batch_when_an_empty_segment_follows() {
     let node = Node::new();
@@ -95,7 +95,7 @@ fn reaches_last_old_batch_when_an_empty_segment_follows() {
     assert_eq!((last.base_offset, last.records_count), (9, 0));
 }
 
-/// A power cut could otherwise lose the new record of a key, or its commit marker in the active segment,
+/// Otherwise, a power failure could lose the new record of a key, or its commit marker in the active segment,
 /// after the cleaning has removed the old record.
 #[test]
 fn syncs_newer_records_before_it_removes_older_ones() {
@@ -133,8 +133,9 @@ fn cleans_in_several_rounds_when_the_map_is_small() {
     assert_eq!(cleaned(160, "0"), Vec::from_iter(20..41));
 }
 
-/// Lets `threads` threads take one log each, and holds their cleanings at the first read. The topics are not
-/// compacted any more when `meanwhile` runs. So only the cleanings that have begun can remove records.
+/// Lets `threads` threads take one log each, and blocks their cleanings at the first read. Compaction is
+/// disabled for the topics before `meanwhile` runs, so only the cleanings that have already begun can remove
+/// records.
 fn hold_cleanings(
     node: &Node,
     manager: &Arc<ReplicaManager>,
@@ -177,7 +178,7 @@ fn threads_clean_the_dirtiest_logs_first() {
     assert_eq!([1, 2, 3].map(cleaned_by), [vec!["b"], vec!["b", "d"], vec!["b", "c", "d"]]);
 }
 
-/// One log waits for its turn when its topic changes from `compact` to `delete`.
+/// One log is still queued for cleaning when its topic changes from `compact` to `delete`.
 #[test]
 fn keeps_all_records_when_policy_changes_before_a_cleaning() {
     let node = Node::new();

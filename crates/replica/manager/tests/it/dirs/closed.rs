@@ -39,7 +39,8 @@ async fn salvages_a_log_only_when_it_is_elected_while_withdrawn() {
         node.apply(&manager);
     };
     reports(directory::WITHDRAWN);
-    // An election before the controller knows of the withdrawal is no consent.
+    // An election does not count as consent to salvage if the controller did not yet know that the replica is
+    // ineligible.
     for (leader, dir) in [(-1, A), (1, A), (-1, directory::WITHDRAWN)] {
         elect(leader, dir);
         assert!(append(&manager, 0).is_err(), "{leader} {dir}");

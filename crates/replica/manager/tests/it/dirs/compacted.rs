@@ -141,7 +141,7 @@ fn keeps_records_aborted_when_cleaned_during_a_move() {
     abort.append(5_000, Some(&[0, 0, 0, 0]), Some(&[0; 6]), &[]);
     let origin = Origin::Marker { coordinator_epoch: 0, transaction_version: 0 };
     manager.append(&replica, &abort.build(), &AppendOptions { origin, ..ONE }).expect("appended");
-    // The last batch of a producer stays, so it needs a later one.
+    // Compaction keeps the last batch of each producer, so the producer needs a later one.
     let mut later = batch(1, false);
     later.append(5_000, Some(&[98]), Some(b"later"), &[]);
     manager.append(&replica, &later.build(), &ONE).expect("appended");

@@ -33,7 +33,7 @@ fn spreads_many_new_logs_over_the_dirs() {
 fn keeps_chosen_dirs_when_some_logs_exist() {
     let node = Node::new(10);
     Node::kill(node.start());
-    // 60 logs are missing, too few for several threads.
+    // 60 logs must be created, which is too few to use several threads.
     (10..70).for_each(|number| node.add(number));
     let manager = node.open(&["a", "b"], |_| {});
     for number in 10..70 {

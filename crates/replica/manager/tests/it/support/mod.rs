@@ -49,7 +49,7 @@ pub struct Node {
     image: Mutex<(Image, u128)>,
 }
 
-/// Applies an image, with the configuration that it gives to the broker.
+/// Applies an image, together with the dynamic broker configuration in it.
 fn publish(manager: &ReplicaManager, image: Image) {
     let config = manager.config().reconfigure(image.configs.broker_default(), image.configs.broker(1));
     manager.apply_image(&Arc::new(image), &config);
@@ -78,7 +78,7 @@ impl Node {
         LogDir::open(self.temporary.path(), DirOptions::default(), clock).expect("opens")
     }
 
-    /// Starts the broker on the dir that [`open_dir`](Self::open_dir) has opened.
+    /// Starts the broker on a log directory from [`open_dir`](Self::open_dir).
     pub fn start_on(&self, dir: LogDir, set: impl FnOnce(&mut ReplicaOptions)) -> Arc<ReplicaManager> {
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         let mut options = ReplicaOptions::new(1);
@@ -89,19 +89,19 @@ impl Node {
         manager
     }
 
-    /// Returns the path of the log dir.
+    /// Returns the path of the log directory.
     pub fn path(&self) -> &std::path::Path {
         self.temporary.path()
     }
 
-    /// Returns the names in the log dir that `wanted` picks.
+    /// Returns the names of the entries in the log directory that match `wanted`.
     pub fn names(&self, wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let entries = std::fs::read_dir(self.path()).expect("lists");
         let names = entries.map(|entry| entry.expect("lists").file_name().to_string_lossy().into_owned());
         names.filter(|name| wanted(name)).collect()
     }
 
-    /// Ends the broker without closing anything, as a crash does.
+    /// Stops the broker without closing anything, to simulate a crash.
     pub fn kill(&self, manager: Arc<ReplicaManager>) {
         manager.halt();
         Arc::into_inner(manager).expect("the threads that held it have ended");
@@ -116,7 +116,8 @@ impl Node {
         publish(manager, image);
     }
 
-    /// Adds a record to the next image, and returns it.
+    /// Applies a metadata record to the test's image and returns the result, without publishing it to the
+    /// broker.
     pub fn change(&self, record: impl Into<MetadataRecord>) -> Image {
         let mut image = self.image.lock();
         image.0.apply(&Fact::at_level(record, i16::MAX));

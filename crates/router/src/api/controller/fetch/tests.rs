@@ -1,5 +1,5 @@
-//! Compares responses with those of Apache Kafka 4.4.0, from a cluster of three controllers. Node 1 led in
-//! epoch 1.
+//! Compares responses with those recorded from a cluster of three Apache Kafka 4.4.0 controllers, in which
+//! node 1 was the leader in epoch 1.
 
 use std::{sync::Arc, time::Duration};
 
@@ -229,7 +229,7 @@ impl MetadataLogView for Changing {
     }
 }
 
-/// A handler that holds the status would deadlock with the thread of the quorum.
+/// A handler that kept the status borrowed would deadlock with the quorum's thread.
 #[tokio::test]
 async fn does_not_hold_the_status_while_reading_the_log() {
     let quorum = FakeQuorum::new(true);

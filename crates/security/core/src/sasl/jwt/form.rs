@@ -1,4 +1,5 @@
-//! The form of signed tokens. Kafka refuses malformed ones, even if the provider has signed them.
+//! Checks that a signed token is well-formed. Kafka rejects malformed tokens even if their signature is
+//! valid.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +15,15 @@ pub(super) fn check_claims(claims: &Map<String, Value>, rules: &BearerRules) -> 
         _ => Ok(()),
     };
     for name in ["iss", "sub", "jti"] {
-        demand(name, "a text", Value::is_string)?;
+        demand(name, "a string", Value::is_string)?;
     }
     for name in ["exp", "nbf", "iat"] {
         demand(name, "a number", Value::is_number)?;
     }
     if !rules.audiences.is_empty() {
-        demand("aud", "a text or a list of texts", is_audience)?;
+        demand("aud", "a string or a list of strings", is_audience)?;
     }
-    Ok(demand(&rules.scope_claim, "made of distinct texts that are not empty", is_scope)?)
+    Ok(demand(&rules.scope_claim, "made of distinct, non-empty strings", is_scope)?)
 }
 
 fn is_audience(value: &Value) -> bool {
@@ -33,7 +34,7 @@ fn is_scope(value: &Value) -> bool {
     let scopes = match value {
         Value::String(_) => std::slice::from_ref(value),
         Value::Array(all) => all.as_slice(),
-        // Kafka takes other types as no scope.
+        // Kafka treats any other type as an empty scope.
         _ => return true,
     };
     let mut seen = BTreeSet::new();
@@ -45,9 +46,10 @@ pub(super) fn trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 
-/// True if an object in `json` has a name twice. `parsed` is the result of parsing `json`.
+/// True if an object in `json` has a duplicate member name. `parsed` is the result of parsing `json`.
 ///
-/// The parser keeps one member of each name. In the text, each member has one colon outside of strings.
+/// The parser keeps only one member per name, whereas the text has exactly one colon outside of strings for
+/// every member. A duplicate therefore makes the two counts differ.
 pub(super) fn repeats_name(json: &[u8], parsed: &Map<String, Value>) -> bool {
     let mut colons = 0;
     let mut is_in_string = false;

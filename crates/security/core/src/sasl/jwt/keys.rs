@@ -1,4 +1,4 @@
-//! The keys that sign tokens (RFC 7517).
+//! JSON Web Key Sets (RFC 7517): the public keys that verify the signatures of tokens.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
@@ -11,11 +11,11 @@ use serde_json::Value;
 
 use super::{TokenError, shown};
 
-/// Lengths of an RSA modulus in bytes. Other keys are ignored.
+/// Supported lengths of an RSA modulus in bytes. Other keys are ignored.
 const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 /// Values of an RSA exponent that ring accepts. Other keys are ignored.
 const EXPONENTS: RangeInclusive<u64> = 3..=(1 << 33) - 1;
-/// Decodes numbers. Like Kafka, it ignores the unused bits of the last character.
+/// Decodes the numeric parameters of a key. Like Kafka, it ignores the unused bits of the last character.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
@@ -30,11 +30,11 @@ pub struct KeySet {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Key {
-    /// Tokens name the key by this id.
+    /// The key id (`kid`) by which tokens refer to the key.
     id: Option<String>,
-    /// The only algorithm of the key. `None` for any that fits.
+    /// The algorithm that the key is restricted to. `None` allows any algorithm for its key type.
     algorithm: Option<String>,
-    /// The numbers of the key, or the reason why the key is ignored.
+    /// The key material, or the reason why the key is ignored.
     material: Result<Material, String>,
 }
 
@@ -52,8 +52,8 @@ enum Material {
 }
 
 impl KeySet {
-    /// Parses a JWKS document. An unusable key is no error (RFC 7517). The refusal of its tokens names the
-    /// cause.
+    /// Parses a JWKS document. An unusable key is not an error (RFC 7517). Instead, the reason is reported
+    /// when a token that refers to the key is rejected.
     ///
     /// # Errors
     /// The document is not JSON, or has no list of keys.
@@ -64,7 +64,7 @@ impl KeySet {
         Ok(Self { keys: keys.iter().map(Key::parse).collect() })
     }
 
-    /// Verifies a signature. Without the `id` of a key, the first key for the algorithm counts.
+    /// Verifies a signature. Without a key `id`, the first key that supports the algorithm is used.
     pub(super) fn verify(
         &self,
         algorithm: &str,
@@ -94,7 +94,7 @@ impl KeySet {
     }
 }
 
-/// A way to verify signatures, for one type of keys.
+/// A signature verification algorithm, by key type.
 #[derive(Clone, Copy)]
 enum Verification {
     Rsa(&'static signature::RsaParameters),
@@ -141,7 +141,7 @@ impl Material {
             "P-384" => 48,
             other => return Err(format!("its curve {:?} is neither P-256 nor P-384", shown(other))),
         };
-        // 4 stands for an uncompressed point.
+        // The prefix 4 marks an uncompressed point.
         let mut point = vec![4];
         for coordinate in coordinates {
             let zeros = length.checked_sub(coordinate.len()).ok_or("its point is too long for its curve")?;
@@ -164,8 +164,9 @@ impl Material {
         }
     }
 
-    /// Returns the way to verify signatures of an algorithm. `None` if the key does not fit the algorithm. So
-    /// no one can use a public key as the secret of an HMAC (HS256), or omit the signature (`none`).
+    /// Returns the verification algorithm for a token's `alg`, or `None` if this key does not support it.
+    /// This prevents an attacker from using a public key as an HMAC secret (HS256) or omitting the signature
+    /// (`none`).
     fn verification(&self, algorithm: &str) -> Option<Verification> {
         Some(match (self, algorithm) {
             (Self::Rsa { .. }, "RS256") => Verification::Rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
@@ -185,12 +186,12 @@ impl Material {
     }
 }
 
-/// Returns a number of a key, big-endian and without leading zeros.
+/// Returns a numeric parameter of a key, big-endian and without leading zeros.
 ///
 /// Some providers violate RFC 7518 with leading zeros, padding, line breaks or standard base64. Kafka accepts
 /// these.
 fn number(key: &Value, name: &str) -> Result<Vec<u8>, String> {
-    let text = key[name].as_str().ok_or_else(|| format!("it has no text {name:?}"))?;
+    let text = key[name].as_str().ok_or_else(|| format!("it has no string field {name:?}"))?;
     let text = text.replace('+', "-").replace('/', "_").replace(['=', ' ', '\r', '\n'], "");
     let bytes = BASE64.decode(text).map_err(|_| format!("its {name:?} is not base64"))?;
     Ok(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
@@ -240,7 +241,7 @@ mod tests {
             (json!({ "key_ops": "verify" }), "lack \"verify\""),
             (json!({ "use": "enc" }), "is not \"sig\""),
             (json!({ "kty": "OKP" }), "its type \"OKP\""),
-            (json!({ "n": null }), "it has no text \"n\""),
+            (json!({ "n": null }), "it has no string field \"n\""),
             (json!({ "n": "?" }), "its \"n\" is not base64"),
             (json!({ "n": BASE64.encode(&MODULUS[..128]) }), "its modulus has 1024 bits"),
             (json!({ "e": "AQ" }), "its exponent"),

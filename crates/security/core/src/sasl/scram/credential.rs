@@ -1,4 +1,4 @@
-//! Credentials of SCRAM, and the calculations behind them.
+//! SCRAM credentials and their key derivation.
 
 use hmac::{Hmac, KeyInit, Mac};
 use ottla_codec::persisted::metadata::UserScramCredentialRecord;
@@ -21,7 +21,7 @@ pub enum Hash {
 }
 
 impl Hash {
-    /// Returns the number of the mechanism in requests and metadata records (KIP-554).
+    /// Returns the mechanism's id in requests and metadata records (KIP-554).
     pub fn id(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -29,7 +29,7 @@ impl Hash {
         }
     }
 
-    /// Returns the mechanism with this number.
+    /// Returns the mechanism with this id.
     pub fn of_id(id: i8) -> Option<Self> {
         [Self::Sha256, Self::Sha512].into_iter().find(|hash| hash.id() == id)
     }
@@ -52,7 +52,7 @@ impl Hash {
         }
     }
 
-    /// Returns the salted password (`Hi` in RFC 5802). The time grows with the number of iterations.
+    /// Returns the salted password (`Hi` in RFC 5802). The cost is proportional to the iteration count.
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: i32) -> Vec<u8> {
         let password = password.as_bytes();
         let iterations = iterations.max(1).unsigned_abs();
@@ -71,7 +71,8 @@ impl Hash {
     }
 }
 
-/// The server's knowledge about a password. An attacker who reads it does not learn the password.
+/// What the server stores in place of a password. It does not reveal the password to an attacker who reads
+/// it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
     /// Salt of the password.
@@ -101,7 +102,7 @@ impl Credential {
         }
     }
 
-    /// Creates the credential for a password. The time grows with the number of iterations.
+    /// Derives the credential from a password. The cost is proportional to the iteration count.
     pub fn of_password(hash: Hash, password: &str, salt: &[u8], iterations: i32) -> Self {
         Self::new(hash, &hash.salted_password(password, salt, iterations), salt, iterations)
     }

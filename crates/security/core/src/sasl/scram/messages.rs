@@ -1,17 +1,17 @@
-//! The messages of SCRAM. Kafka accepts the same syntax: ASCII, and no channel binding.
+//! Parses and writes SCRAM messages. As in Kafka, they must be ASCII, and channel binding is not supported.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 
 /// First message of a client: `n,a=AUTHORIZATION,n=USER,r=NONCE,EXTENSIONS`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ClientFirst<'a> {
-    /// Authorization id, as written. Empty if the message has none.
+    /// The authorization id, still escaped. Empty if the message has none.
     pub(crate) authorization_id: &'a str,
     pub(crate) username: String,
     pub(crate) nonce: &'a str,
     /// True if the user name is the id of a delegation token (KIP-48).
     pub(crate) is_token: bool,
-    /// The message without its header. It becomes part of the proof.
+    /// The message without its GS2 header. The proof is computed over it.
     pub(crate) bare: &'a str,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct ServerFirst<'a> {
 pub(crate) struct ClientFinal<'a> {
     pub(crate) nonce: &'a str,
     pub(crate) proof: Vec<u8>,
-    /// The message without its proof. It becomes part of the proof.
+    /// The message without the proof field. The proof is computed over it.
     pub(crate) without_proof: &'a str,
 }
 
@@ -56,7 +56,7 @@ impl<'a> ClientFirst<'a> {
         Some(Self { authorization_id, username, nonce, is_token, bare })
     }
 
-    /// Returns the message for a user. `message` begins with `n,,`, and the rest is the bare message.
+    /// Returns the first message for a user: the header `n,,`, followed by the bare message.
     pub(crate) fn write(username: &str, nonce: &str) -> String {
         format!("n,,n={},r={nonce}", username.replace('=', "=3D").replace(',', "=2C"))
     }
@@ -90,7 +90,7 @@ impl<'a> ClientFinal<'a> {
         Some(Self { nonce, proof: BASE64_STANDARD.decode(proof).ok()?, without_proof })
     }
 
-    /// Returns the message without its proof. `biws` stands for the header `n,,`.
+    /// Returns the message without its proof. `biws` is the header `n,,` in base64.
     pub(crate) fn write_without_proof(nonce: &str) -> String {
         format!("c=biws,r={nonce}")
     }
@@ -110,8 +110,8 @@ fn extension_of(text: &str) -> Option<(&str, &str)> {
     (is_name && !value.is_empty()).then_some((name, value))
 }
 
-/// Replaces `=2C` by a comma and `=3D` by an equals sign. Returns `None` for an empty name, and for other
-/// equals signs.
+/// Replaces `=2C` with a comma and `=3D` with an equals sign. Returns `None` if the name is empty or contains
+/// any other equals sign.
 fn unescape(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut text = parts.next()?.to_owned();

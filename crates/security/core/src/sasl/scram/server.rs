@@ -1,4 +1,8 @@
-//! The server's side of SCRAM.
+//! The server side of SCRAM.
+//!
+//! An attacker must not be able to find out which users exist. An unknown user therefore gets a plausible
+//! decoy credential, and the exchange fails only at its end, as it does for a wrong password. Known and
+//! unknown users go through the same work, so that the response time does not distinguish them either.
 
 use std::{hint::black_box, sync::Arc};
 
@@ -17,7 +21,7 @@ use crate::{
     token,
 };
 
-/// Maximum number of credentials that decoys depend on. More would cost time in each exchange.
+/// Maximum number of stored credentials that a decoy is derived from. More would slow down every exchange.
 const SAMPLE: usize = 64;
 /// Length in bytes of Kafka's salts.
 const SALT: usize = 25;
@@ -30,7 +34,7 @@ pub(crate) struct Server {
     proof: Option<Proof>,
 }
 
-/// The expected proof of a client.
+/// The state that is needed to verify the client's proof.
 #[derive(Debug)]
 struct Proof {
     credential: Arc<Credential>,
@@ -39,7 +43,7 @@ struct Proof {
     client_nonce: String,
     /// The client's nonce, followed by the server's.
     nonce: String,
-    /// Both first messages, which the proof covers.
+    /// The first messages of the client and the server, which the proof covers.
     messages: String,
 }
 
@@ -48,7 +52,7 @@ impl Server {
         Self { hash, proof: None }
     }
 
-    /// Checks a message of the client.
+    /// Processes a message from the client.
     pub(crate) fn step(
         &mut self,
         token: &[u8],
@@ -66,17 +70,18 @@ impl Server {
             .ok_or_else(|| Refusal::Hidden("Invalid SCRAM client first message format".into()))?;
         let id = message.authorization_id;
         let user = &message.username;
-        // Kafka compares the escaped id with the name, so a client with such a name must not send an id.
+        // Kafka compares the still-escaped id with the unescaped name, so a client whose name needs escaping
+        // must not send an authorization id.
         if !id.is_empty() && id != user {
             let text =
                 "Authentication failed: Client requested an authorization id that is different from username";
             return Err(Refusal::Told(text.into()));
         }
-        // Known users get a decoy as well, so that the time does not tell who exists.
+        // Compute a decoy for known users too, so that timing does not reveal which users exist.
         let decoy = Arc::new(decoy(self.hash, user, around.image));
         let known = match message.is_token {
             true => of_token(self.hash, user, around, &decoy),
-            // Both searches always run, for the same reason.
+            // Both lookups always run, for the same reason.
             false => {
                 let node = black_box(of_node(self.hash, user, rules, around.image, &decoy));
                 of_user(self.hash, user, around.image, &decoy).or(node)
@@ -98,9 +103,9 @@ impl Server {
 impl Proof {
     /// True if the client's last message has the nonce of this exchange.
     ///
-    /// librdkafka before 2.6.1 puts its own nonce in front once more. Kafka 3 accepted any prefix
-    /// (CVE-2024-56128), and Kafka 4 accepts none. This one prefix allows no replay, because the server's
-    /// random part must still follow, and the proof covers it.
+    /// librdkafka before 2.6.1 prepends its own nonce a second time. Kafka 3 accepted any prefix
+    /// (CVE-2024-56128), and Kafka 4 accepts none. Accepting just this one prefix does not allow a replay,
+    /// because the server's random part must still follow and is covered by the proof.
     fn has_nonce(&self, nonce: &str) -> bool {
         nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce)
     }
@@ -114,7 +119,7 @@ impl Proof {
         }
         let covered = format!("{},{}", self.messages, message.without_proof);
         let signature = hash.hmac(&self.credential.stored_key, covered.as_bytes());
-        // A proof of another length cannot be right. Its hash differs, so no length check is needed.
+        // `zip` truncates a proof that is too long, so the length is compared separately below.
         let client_key: Vec<u8> = message.proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
         let is_right = bool::from(hash.digest(&client_key).ct_eq(&self.credential.stored_key))
             && message.proof.len() == signature.len();
@@ -133,14 +138,15 @@ type Known = (Arc<Credential>, Identity);
 /// Returns the credential of a user.
 fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<Known> {
     let record = image.security.scram.get(&(user.to_owned(), hash.id()));
-    // These copies take a microsecond, which clients can measure. So unknown users need the same copies.
+    // Cloning the credential takes a microsecond, which clients can measure, so do the same for unknown
+    // users.
     let credential = record.map_or_else(|| decoy.clone(), Credential::from);
     let known = black_box((Arc::new(credential), Identity::user(user)));
     record.map(|_| known)
 }
 
-/// Returns the credential of a delegation token, and the identity of its owner (KIP-48). The session ends
-/// with the token.
+/// Returns the credential of a delegation token and the identity of its owner (KIP-48). The session ends when
+/// the token expires.
 fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential) -> Option<Known> {
     let secret = around.token_secret?;
     let record = around.image.security.tokens.get(id)?;
@@ -153,9 +159,9 @@ fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential)
     Some((credential, Identity { principal, expires: Some(Millis(record.expiration_timestamp)) }))
 }
 
-/// Returns the credential of the user as which this node connects to other nodes, while this node has no
-/// metadata yet. Otherwise new controllers could not authenticate each other, and would never get the
-/// metadata.
+/// Returns the credential of the user that nodes use to connect to each other, but only while this node has
+/// no metadata. SCRAM credentials are stored in the metadata, so new controllers could otherwise never
+/// authenticate each other to replicate it.
 fn of_node(hash: Hash, user: &str, rules: &SaslRules, image: &Image, decoy: &Credential) -> Option<Known> {
     let is_new = image.feature_level(METADATA_VERSION) == 0;
     let password = if is_new { rules.users.get(user)? } else { return None };
@@ -165,10 +171,10 @@ fn of_node(hash: Hash, user: &str, rules: &SaslRules, image: &Image, decoy: &Cre
 
 /// Returns a credential for a user who does not exist, so that attackers cannot find out who exists.
 ///
-/// Its iterations and the form of its salt are those of an existing credential. The salt must be the same at
-/// each attempt and on all brokers, and no user may predict it. So it depends on the keys of many users, of
-/// which a user knows only one. It also depends on the ids of a broker's log dirs. Only nodes know them, and
-/// clients who may list all users anyway.
+/// The iteration count and the format of the salt are copied from an existing credential. The salt must be
+/// the same for every attempt and on every broker, yet no user may be able to predict it. It is therefore
+/// derived from the keys of many users, of which each user knows only their own, and from the ids of one
+/// broker's log directories, which are known only to nodes and to clients that may list all users anyway.
 fn decoy(hash: Hash, user: &str, image: &Image) -> Credential {
     let sample = || image.security.scram.values().take(SAMPLE);
     let dirs = image.brokers.values().next().into_iter().flat_map(|broker| &broker.log_dirs);
@@ -179,14 +185,14 @@ fn decoy(hash: Hash, user: &str, image: &Image) -> Credential {
     let chosen = same.get(usize::from(u16::from_be_bytes([secret[0], secret[1]])) % same.len().max(1));
     let iterations = chosen.map_or(MIN_ITERATIONS, |record| record.iterations);
     let length = chosen.map_or(SALT, |record| record.salt.len());
-    // Kafka's tools write letters and digits, and other clients any bytes.
+    // Kafka's tools generate alphanumeric salts, whereas other clients use arbitrary bytes.
     let is_text = chosen.is_none_or(|record| record.salt.iter().all(u8::is_ascii_alphanumeric));
     let blocks = (0_u32..).map(|block| hash.hmac(&secret, &block.to_be_bytes()));
     let salt = match is_text {
         true => blocks.flat_map(|block| random_text(&first_32(&block)).into_bytes()).take(length).collect(),
         false => blocks.flatten().take(length).collect(),
     };
-    // No client can prove a password for these keys.
+    // No client can produce a valid proof for these keys.
     Credential { salt, iterations, stored_key: secret.clone(), server_key: secret }
 }
 
@@ -211,8 +217,8 @@ mod tests {
         image
     }
 
-    /// True if a client is accepted whose last message has this nonce, and a proof that fits that message.
-    /// The client's nonce is `own`, and the server has added `server`.
+    /// True if the server accepts a final message with this nonce and a matching proof. The client's nonce is
+    /// `own`, to which the server has appended `server`.
     fn accepts_nonce(nonce: &str) -> bool {
         let hash = Hash::Sha256;
         let credential = Arc::new(Credential::new(hash, b"salted", b"salt", 4096));

@@ -1,4 +1,4 @@
-//! The SCRAM credentials of delegation tokens.
+//! Caches the SCRAM credentials of delegation tokens.
 
 use std::{
     collections::BTreeMap,
@@ -10,12 +10,12 @@ use ottla_metadata::Image;
 use super::{Credential, Hash};
 use crate::token;
 
-/// Maximum number of credentials for each token in the metadata: one for each mechanism. Beyond it, those of
-/// removed tokens are dropped.
+/// Cache entries per token in the metadata, one for each mechanism. When the cache grows beyond this, the
+/// entries of removed tokens are evicted.
 const PER_TOKEN: usize = 2;
 
-/// The credentials of the delegation tokens that clients have used. Each costs thousands of hashes, so logins
-/// with the same token share it.
+/// The credentials of the delegation tokens that clients have used. Deriving one takes thousands of hash
+/// iterations, so all connections that authenticate with the same token share it.
 #[derive(Debug)]
 pub struct TokenCredentials {
     all: Mutex<BTreeMap<(String, i8), Arc<Credential>>>,
@@ -29,14 +29,14 @@ impl Default for TokenCredentials {
 }
 
 impl TokenCredentials {
-    /// `block_in_place` runs a calculation that takes milliseconds. Other clients should not have to wait for
-    /// it.
+    /// `block_in_place` is given the key derivation, which takes milliseconds, and should run it without
+    /// delaying other clients.
     pub fn new(block_in_place: fn(&mut dyn FnMut())) -> Self {
         Self { all: Mutex::default(), block_in_place }
     }
 
-    /// Returns the credential of a token with the salt and the iterations of `form`. All calls must have the
-    /// same secret.
+    /// Returns the credential of a token, with the salt and the iteration count of `form`. All calls must
+    /// pass the same secret.
     pub(super) fn get(
         &self,
         hash: Hash,

@@ -1,4 +1,4 @@
-//! Compares the outcomes of logs before and after a loss.
+//! Compares the transaction outcomes in a log before a loss and after its salvage.
 
 use proptest::prelude::*;
 

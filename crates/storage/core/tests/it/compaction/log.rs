@@ -1,4 +1,4 @@
-//! A log in memory, which is cleaned as a broker does.
+//! An in-memory log that is compacted in the same way as on a broker.
 
 use std::{collections::HashMap, hash::RandomState};
 
@@ -14,7 +14,7 @@ const RETENTION_MS: i64 = 100;
 
 pub(crate) type Record = (Offset, u8, Option<Vec<u8>>);
 
-/// A log with its producers. Producer 0 has no id, and the others write in transactions.
+/// A log with its producers. Producer 0 has no producer id, and all others are transactional.
 #[derive(Default)]
 pub(crate) struct Log {
     pub(crate) batches: Vec<Batch>,
@@ -75,7 +75,7 @@ impl Log {
         self.table.aborted(0, Offset::MAX).collect()
     }
 
-    /// Returns the records that a consumer with read_committed sees, as the Java client finds them.
+    /// Returns the records that a read_committed consumer sees, using the algorithm of the Java client.
     pub(crate) fn committed(&self) -> Vec<Record> {
         let mut later = self.aborted();
         later.sort_by_key(|ended| ended.first_offset);

@@ -1,4 +1,5 @@
-//! Simulated power cuts during replacements. A start must find the old segments or the new one.
+//! Simulates power failures during a segment replacement. Startup must find either the old segments or the
+//! new one.
 
 use std::{
     collections::BTreeSet,
@@ -71,7 +72,8 @@ fn replace(old: &[SealedSegment], offsets: &[Offset]) {
     assert!(new.replace(&NoPauses).expect("replaces"));
 }
 
-/// Starts after each possible power cut during `work`. Returns the different results, as offsets of batches.
+/// Recovers the log from every state that a power failure during `work` could leave. Returns the distinct
+/// results, as lists of batch offsets.
 fn after_cuts(log: &Log, work: impl FnOnce()) -> BTreeSet<Vec<Offset>> {
     let start = |cut: tempfile::TempDir| {
         let dir = open(cut.path());

@@ -1,50 +1,58 @@
-//! Decides how long background work leaves a disk alone. All times are monotonic.
+//! Calculates how long background I/O must pause. All times are from the monotonic clock.
 //!
-//! Background work *owes* a rest for each delay that it has caused. So it has the whole disk as long as
-//! current traffic does not become slower.
+//! Syncs that overlap no background transfer establish the usual sync duration. If an overlapping sync takes
+//! more than 1.5 times as long, or an overlapping append is slow, background work is blamed for the excess
+//! and owes a pause in proportion to it. Background work can therefore use the whole disk as long as it does
+//! not slow down foreground traffic.
 
 use std::time::Duration;
 
-/// Length of a rest, as a multiple of the delay that it makes up for.
+/// Length of a pause, as a multiple of the delay that caused it.
 const REST_PER_DELAY: u32 = 3;
-/// Longest rest, as a multiple of the transfer before it. So background work keeps a quarter of the time.
+/// Longest pause, as a multiple of the preceding transfer. This guarantees background work a quarter of the
+/// time.
 const REST_PER_TRANSFER: u32 = 3;
-/// Longest wait after a transfer, and the most that background work can owe. Further delays are ignored.
+/// Upper limit on both the wait after a transfer and the total pause that is owed. Further delays are
+/// ignored.
 const MAX_REST: Duration = Duration::from_millis(500);
-/// Time for which a sync or a delay counts as current.
+/// How long a sync or a delay counts as recent.
 const LATELY: Duration = Duration::from_secs(1);
 /// Duration from which an append has probably waited for the disk. Shorter ones only copy to the page cache.
 pub(super) const SLOW_APPEND: Duration = Duration::from_millis(10);
 
-/// Smallest transfer beside syncs, in bytes. Fast disks get this size.
+/// Smallest transfer size while clients wait for syncs, in bytes. Fast disks get this size.
 const MIN_STEP: usize = 32 << 10;
-/// Largest transfer beside syncs, in bytes. Cloud disks count up to this size as one operation.
+/// Largest transfer size while clients wait for syncs, in bytes. Cloud disks count up to this size as one
+/// operation.
 const MAX_STEP: usize = 256 << 10;
-/// Bytes of a transfer for each microsecond of a usual sync. This is the rate of a small cloud disk.
+/// Transfer size in bytes per microsecond of the usual sync duration. This is the throughput of a small cloud
+/// disk.
 const STEP_PER_MICRO: u128 = 128;
 
-/// The transfers of background work on one disk, and the calls of current traffic beside them.
+/// The throttling state of one disk, derived from its background transfers and its foreground appends and
+/// syncs.
 #[derive(Debug, Default)]
 pub(super) struct Rests {
     /// Number of running transfers.
     running: usize,
-    /// Time at which a transfer ended last, or began on an idle disk.
+    /// Time up to which transfer time has been accounted for: when a transfer last ended, or began while no
+    /// other was running.
     counted: Duration,
     /// Average duration of the syncs that no transfer has overlapped.
     usual_sync: Option<Duration>,
     last_sync: Option<Duration>,
     last_delay: Option<Duration>,
-    /// Time at which a backlog last missed the page cache.
+    /// Time at which a backlog read last missed the page cache.
     last_disk_read: Option<Duration>,
     owed: Duration,
-    /// Time at which the planned rests end.
+    /// Time at which the scheduled pauses end.
     resume: Duration,
-    /// Sum of all planned rests.
+    /// Sum of all scheduled pauses.
     total: Duration,
 }
 
 impl Rests {
-    /// Notes the begin of a transfer.
+    /// Records the beginning of a transfer.
     pub(super) fn begin(&mut self, now: Duration) {
         if self.running == 0 {
             self.counted = now;
@@ -52,7 +60,8 @@ impl Rests {
         self.running += 1;
     }
 
-    /// Notes the end of a transfer. Returns its duration, without the part that other transfers have counted.
+    /// Records the end of a transfer. Returns its duration, excluding any time already attributed to
+    /// concurrent transfers.
     pub(super) fn end(&mut self, now: Duration) -> Duration {
         let busy = now.saturating_sub(self.counted);
         self.running -= 1;
@@ -60,8 +69,9 @@ impl Rests {
         busy
     }
 
-    /// Plans the rest for a transfer that took `busy`. Returns how long its caller must wait before the next
-    /// one. Rests follow each other, so many callers have no larger share than one, and take turns.
+    /// Schedules the pause after a transfer that took `busy`, and returns how long the caller must wait
+    /// before its next transfer. Pauses are scheduled back to back, so concurrent callers take turns, and
+    /// together get no more disk time than a single caller.
     pub(super) fn rest_after(&mut self, busy: Duration, now: Duration) -> Duration {
         let rest = self.owed.min(busy * REST_PER_TRANSFER);
         self.owed -= rest;
@@ -71,32 +81,33 @@ impl Rests {
         self.resume - now
     }
 
-    /// Notes a sync for which a client has waited, and which ends at `now`.
+    /// Records a sync that a client has waited for, and that ends at `now`.
     pub(super) fn synced(&mut self, took: Duration, now: Duration) {
         self.last_sync = Some(now);
         if self.overlaps(took, now) {
-            // Syncs vary by themselves. Without a usual duration, a rest is needed to find it.
+            // The factor 1.5 allows for normal variation. If the usual duration is still unknown, the whole
+            // sync counts as a delay, which causes a pause in which it can be measured.
             self.delayed(took.saturating_sub(self.usual_sync.unwrap_or_default() * 3 / 2), now);
         } else {
-            // One stall of the disk must not make later delays look usual.
+            // Cap the sample, so that a single disk stall does not make later delays look normal.
             let average = |usual: Duration| (usual * 7 + took.min(usual * 2)) / 8;
             self.usual_sync = Some(self.usual_sync.filter(|usual| !usual.is_zero()).map_or(took, average));
         }
     }
 
-    /// Notes an append that ends at `now`.
+    /// Records an append that ends at `now`.
     pub(super) fn appended(&mut self, took: Duration, now: Duration) {
         if self.overlaps(took, now) {
             self.delayed(took.saturating_sub(SLOW_APPEND), now);
         }
     }
 
-    /// Notes that a backlog has missed the page cache.
+    /// Records that a backlog read has missed the page cache.
     pub(super) fn read_from_disk(&mut self, now: Duration) {
         self.last_disk_read = Some(now);
     }
 
-    /// True if backlogs have used the disk lately, and background work has delayed current traffic.
+    /// True if, recently, a backlog read went to the disk and background work delayed foreground traffic.
     pub(super) fn is_delaying(&self, now: Duration) -> bool {
         is_lately(self.last_delay, now) && is_lately(self.last_disk_read, now)
     }
@@ -121,7 +132,7 @@ impl Rests {
         if delay.is_zero() {
             return;
         }
-        // Calls that have waited at the same time count once.
+        // Overlapping delays of concurrent calls are counted only once.
         let new = self.last_delay.map_or(delay, |last| delay.min(now.saturating_sub(last)));
         self.owed = (self.owed + new * REST_PER_DELAY).min(MAX_REST);
         self.last_delay = Some(now);
@@ -147,13 +158,14 @@ mod tests {
         rests
     }
 
-    /// Ends a transfer whose caller rests. Returns the wait.
+    /// Ends a transfer and schedules its pause. Returns the time to wait.
     fn end_and_rest(rests: &mut Rests, now: Duration) -> Duration {
         let busy = rests.end(now);
         rests.rest_after(busy, now)
     }
 
-    /// Runs a transfer of 10 ms from `at` on. A sync that took `sync` ends with it. Returns the rest.
+    /// Runs a 10 ms transfer starting at `at`. A sync that took `sync` ends at the same time. Returns the
+    /// pause.
     fn transfer(rests: &mut Rests, at: Duration, sync: Duration) -> Duration {
         rests.begin(at);
         rests.synced(sync, at + ms(10));

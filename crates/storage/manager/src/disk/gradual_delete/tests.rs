@@ -1,4 +1,5 @@
-//! Tests with real files. Their own descriptors show whether a removed file was shortened before.
+//! Tests with real files. The tests keep each file open, so that they can see whether it was truncated before
+//! its removal.
 
 use std::{os::unix::fs::symlink, sync::Arc};
 
@@ -124,7 +125,7 @@ fn keeps_files_behind_a_symbolic_link() {
     assert_eq!(are_shortened(&files.segments()), [false; 4]);
 }
 
-/// A power cut could otherwise restore the old name of a shortened file.
+/// Otherwise, a power failure could bring back a truncated file under its old name.
 #[test]
 fn syncs_new_names_before_a_file_is_shortened() {
     let (_files, mut log) = Files::create();

@@ -1,4 +1,8 @@
-//! Loads the bytes of a read that are not recent, within the limits of memory and disk (docs/adr/0050).
+//! Loads and verifies older data for lagging readers, within limits on memory and disk use (docs/adr/0050).
+//!
+//! Bytes that were not written or verified recently are a backlog, and may have to come from the disk. Each
+//! read of a backlog takes a lease from the shared read-ahead budget, which may shorten it. It also reports
+//! how long it kept the disk busy, so that the caller can throttle it in favor of current traffic.
 
 use std::{num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 
@@ -11,13 +15,14 @@ use crate::{
     log::reader::{LogReader, view::View},
 };
 
-/// Maximum bytes per request to load pages. Cloud disks count up to this size as one operation.
+/// Maximum number of bytes per `fadvise` request. Cloud disks count up to this size as one I/O operation.
 const LOAD_MAX: u64 = 256 << 10;
-/// Distance in bytes between two such requests. With its default `read_ahead_kb`, the kernel can cut a
-/// request at this size. Otherwise the next request finds its pages loaded.
+/// Distance in bytes between two `fadvise` requests. The requests overlap because, with its default
+/// `read_ahead_kb`, the kernel may shorten a request to this size. If it does not, the next request finds its
+/// pages already loaded.
 const LOAD_STEP: u64 = 128 << 10;
 
-/// The duties of a reader that got batches from a backlog.
+/// The read-ahead lease and the disk time of a backlog read, which the caller must hold and report.
 #[derive(Clone, Debug)]
 pub struct Backlog {
     /// Keep this value until the batches are sent.
@@ -31,20 +36,22 @@ pub struct Backlog {
 pub(crate) struct Loaded {
     /// The segment, as if it ended after these bytes.
     pub(crate) view: View,
-    /// `None` if the bytes are recent.
+    /// `None` if the bytes were written or verified recently.
     pub(crate) backlog: Option<Backlog>,
 }
 
-/// Returns the bytes that disks have read for this thread, with the kernel's read-ahead. `None` if the kernel
-/// does not tell. A test of the pages would not do, because it starts to read the missing ones.
+/// Returns the number of bytes read from disks for this thread, including the kernel's read-ahead, or `None`
+/// if the kernel does not report it. Probing the page cache instead would not work, because a probe starts
+/// reading the missing pages.
 fn bytes_from_disk() -> Option<u64> {
     let counters = std::fs::read_to_string("/proc/thread-self/io").ok()?;
     counters.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
 }
 
 impl LogReader {
-    /// Verifies `wanted`, or its first blocks. The range begins with a batch, and the read ends at the offset
-    /// `bound`. Returns `None` if other reads use up the limits, unless this one `must_advance`.
+    /// Loads and verifies the byte range `wanted`, or only its first blocks. The range must begin with a
+    /// batch, and the read ends at the offset `bound`. Returns `None` if other reads have used up the
+    /// read-ahead budget, unless `must_advance` is set.
     pub(crate) fn load(
         &self,
         view: &View,
@@ -62,7 +69,8 @@ impl LogReader {
         if self.recent(&view.handle, view.size, now).contains(&wanted) {
             return Ok(Some(Loaded { view: verify(wanted)?, backlog: None }));
         }
-        // A long response would keep the disk busy without a rest.
+        // While backlog reads are delaying current traffic, keep them short, because a long one would occupy
+        // the disk without a pause.
         let most = if shared.background.is_delaying() { MIN_READ } else { usize::MAX };
         let len = usize::try_from(wanted.end - start).unwrap_or(usize::MAX);
         let Some(lease) = shared.read_ahead.lease(len, most, must_advance, now) else { return Ok(None) };
@@ -84,8 +92,8 @@ impl LogReader {
         }))
     }
 
-    /// Cuts off a last block that the range has only in part, because the read would not send it. The first
-    /// block stays, and so does the one in which the read ends at `bound`.
+    /// Drops the last block from the range if the range covers it only partly, because the read would not
+    /// send it. The first block is always kept, and so is the block in which the read ends at `bound`.
     fn whole_blocks(&self, view: &View, bytes: Range<u64>, bound: Offset) -> Result<Range<u64>, Fault> {
         let last =
             self.with_index(view, |index| index.blocks(view.handle.base, bytes.clone()).next_back())?;
@@ -95,7 +103,8 @@ impl LogReader {
         Ok(bytes.start..if is_surplus { last.bytes.start } else { last.bytes.end.min(bytes.end) })
     }
 
-    /// Starts to load the range. A read finds the pages then, so the kernel does not read beyond them.
+    /// Prefetches exactly this range. The following read then finds its pages cached, which keeps the kernel
+    /// from reading ahead beyond them.
     fn load_exactly(&self, view: &View, bytes: &Range<u64>) {
         // The verification reports a file that cannot be opened.
         let Ok(file) = self.open_segment(&view.handle) else { return };

@@ -22,10 +22,11 @@ use crate::{
     segment::scan::{HEADERS, Scanner},
 };
 
-/// Maximum number of cached batches that a read returns without any copy. Each one is a slice of its own in
-/// the socket's vectored writes, so thousands would take too many system calls.
+/// Maximum number of cached batches that a read returns without copying any. Each batch is a separate slice
+/// in the socket's vectored writes, so thousands of them would take too many system calls.
 const UNJOINED_BATCHES: usize = 256;
-/// Maximum size in bytes of a cached batch that a longer read copies, to join it with its neighbours.
+/// Maximum size in bytes of a cached batch that a read of more batches copies into one buffer with its
+/// neighbors.
 const JOINED_MAX: usize = 1 << 10;
 
 /// Location of a batch in a segment.
@@ -42,12 +43,12 @@ impl LogReader {
     /// The result has at most `max_bytes` and only batches that end before `upper_bound`. With
     /// `at_least_one_batch`, the first batch is returned whatever its size. A read ends with its segment, so
     /// it may return less than is available. The result is empty only if there is no batch, or none that
-    /// fits. Reads of backlogs share a budget. When it is used up, they are shorter, or empty without
-    /// `at_least_one_batch`.
+    /// fits. Reads of backlogs share a read-ahead budget. When it is used up, they are shorter, or empty
+    /// unless `at_least_one_batch` is set.
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::Fault`]
-    /// if the disk fails, or if the first batch is damaged. A read ends before later damage.
+    /// if the disk fails or the first batch is corrupt. If a later batch is corrupt, the read ends before it.
     pub fn read(
         &self,
         from: Offset,
@@ -73,7 +74,8 @@ impl LogReader {
                 state.truncations
             };
             let result = self.read_files(&args);
-            // A truncation may have removed the file during the read. Only then read again.
+            // Retry if the log's files changed during the read, because a truncation may have removed the
+            // file.
             if self.state.read().truncations == truncations {
                 return Ok(result?);
             }
@@ -95,11 +97,11 @@ impl LogReader {
         (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
     }
 
-    /// Returns the header of the first batch that ends after `offset`. Unlike a read, this loads nothing
-    /// ahead, and does not count as a demand for the tail cache.
+    /// Returns the header of the first batch that ends after `offset`. Unlike a read, this causes no
+    /// read-ahead and does not count toward the demand for the tail cache.
     ///
     /// # Errors
-    /// The disk fails, or the batch is damaged.
+    /// [`Fault`] if the disk fails or the batch is corrupt.
     pub fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, Fault> {
         let find = || {
             let Some(found) = self.locate(offset)? else { return Ok(None) };
@@ -183,7 +185,8 @@ impl LogReader {
         Ok(slice)
     }
 
-    /// Reports a read of the active segment. A larger tail cache could have served it.
+    /// Counts a read from the active segment's file as a cache miss, because a larger tail cache could have
+    /// served it.
     fn note_miss(&self, found: &Located) {
         let state = self.state.read();
         if Arc::ptr_eq(&state.active().handle, &found.view.handle) {

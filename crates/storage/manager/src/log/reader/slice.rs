@@ -58,7 +58,7 @@ pub struct Slice {
     /// All records in `parts` are before this offset. The log has no whole batch between them and this
     /// offset. 0 if there is no batch.
     pub end: Offset,
-    /// Set if the batches were not written or read lately.
+    /// Set if the batches were not written or read recently.
     pub backlog: Option<Backlog>,
 }
 

@@ -18,7 +18,7 @@ impl LogReader {
     /// there is no such record.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or a batch on the way is damaged.
+    /// [`Fault`] if the disk fails or the search reaches a corrupt batch.
     pub fn find_by_timestamp(
         &self,
         timestamp: i64,
@@ -48,7 +48,7 @@ impl LogReader {
         let find =
             |max, room: &mut Room<'_>| if max == NONE { Ok(None) } else { self.find_by_timestamp(max, room) };
         match find(max, room)? {
-            // The record with a segment's greatest timestamp may be deleted.
+            // The record with a segment's greatest timestamp may be below the log start.
             None if max != NONE => find(self.retrying(|| self.max_after_log_start(room))?, room),
             hit => Ok(hit),
         }
@@ -130,7 +130,8 @@ impl LogReader {
     }
 }
 
-/// True if a search may read this batch. A small one takes no more memory than its verification has taken.
+/// True if a search may load this batch into memory. A large batch needs permission from `room`, while a
+/// small one takes no more memory than its verification did.
 fn may_read(header: &BatchHeader, room: &mut Room<'_>) -> bool {
     header.size_in_bytes() <= WHOLE || room(header.size_in_bytes())
 }

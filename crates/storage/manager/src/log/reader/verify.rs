@@ -1,4 +1,9 @@
-//! Verifies stored batches before they are read, and remembers damage until it is repaired (docs/adr/0027).
+//! Verifies stored batches before they are read, and remembers corruption until it is repaired
+//! (docs/adr/0027).
+//!
+//! A read returns ranges of segment files, which are sent without being parsed, so their blocks are checked
+//! against the index first. Bytes that were written or verified recently are skipped. Corrupt ranges are kept
+//! in the log's state: a read ends before such a range, and fails if it begins in one.
 
 use std::{cell::RefCell, ops::Range, time::Duration};
 
@@ -24,12 +29,13 @@ use crate::{
 /// Maximum size in bytes of the buffer that a thread keeps for verifications.
 const KEPT_BUFFER: usize = 2 << 20;
 
-/// Offsets with which [`LogReader::walk`] skips all damage, or none.
+/// Offsets with which [`LogReader::walk`] skips all corrupt ranges, or none.
 pub(crate) const SKIP_ALL: Offset = Offset::MAX;
 pub(crate) const SKIP_NONE: Offset = Offset::MIN;
 
 impl LogReader {
-    /// Returns the known damage after the log start, in order. Adjacent ranges of a segment are joined.
+    /// Returns the known corrupt ranges after the log start, in order. Adjacent ranges of a segment are
+    /// merged.
     #[must_use]
     pub fn damage(&self) -> Vec<Damage> {
         let state = self.state.read();
@@ -46,8 +52,9 @@ impl LogReader {
         joined
     }
 
-    /// Verifies the blocks with bytes in the range, which begins with a batch. Returns the segment as if it
-    /// ended after these blocks, or at the first damage. The inner error is the damage at the range's begin.
+    /// Verifies the blocks that overlap `bytes`, which must begin with a batch. Returns a view of the segment
+    /// that ends after these blocks, or at the first corrupt batch. The inner error is returned if the range
+    /// begins with a corrupt batch.
     pub(crate) fn verified(&self, view: &View, bytes: Range<u64>) -> Result<Result<View, Damage>, Fault> {
         let base = view.handle.base;
         let (span, size) = self.with_index(view, |index| {
@@ -70,8 +77,8 @@ impl LogReader {
         Ok(Ok(if size < view.size { View { size, end, ..view.clone() } } else { view.clone() }))
     }
 
-    /// Passes the verified batches from `position` on to `visit`, until it returns a value. Skips damage that
-    /// ends at or before the offset `from`.
+    /// Passes the verified batches from the position `at` on to `visit`, until it returns a value. Skips
+    /// corrupt ranges that end at or before the offset `from`, and fails at any other.
     pub(crate) fn walk<T>(
         &self,
         view: &View,
@@ -100,7 +107,8 @@ impl LogReader {
         Ok(None)
     }
 
-    /// Returns the recent bytes of a segment that has `size` bytes at `now`.
+    /// Returns the recently written or verified byte ranges of a segment that has `size` bytes at the time
+    /// `now`.
     pub(crate) fn recent<'a>(
         &self,
         handle: &'a Handle,
@@ -125,7 +133,7 @@ impl LogReader {
         if let Some(recent) = &*handle.recent.lock() {
             blocks.retain(|block| !recent.contains(&block.bytes));
         }
-        // One read serves adjacent blocks, as long as they stay in the processor's cache.
+        // Adjacent blocks share one read, as long as they fit into the CPU cache.
         let share_read = |a: &Block, b: &Block| {
             a.bytes.end == b.bytes.start && a.bytes.start / WHOLE as u64 == b.bytes.start / WHOLE as u64
         };
@@ -144,7 +152,8 @@ impl LogReader {
         }
         BUFFER.with_borrow_mut(|buffer| {
             let len: usize = run.iter().map(Block::len).sum();
-            // Many readers can meet a large batch at once. Only the search for its damage needs all of it.
+            // Verify a large batch in pieces, because many readers can reach it at once. It only has to be
+            // loaded completely to locate corruption.
             if len > KEPT_BUFFER
                 && let Ok(file) = self.open_segment(&view.handle)
             {
@@ -163,7 +172,7 @@ impl LogReader {
         })
     }
 
-    /// Fills `out` from a segment file. Zeros stand for bytes that are missing or unreadable.
+    /// Fills `out` from a segment file. Bytes that are missing or unreadable are returned as zeros.
     pub(crate) fn read_stored(&self, view: &View, position: u64, out: &mut [u8]) -> Result<(), Fault> {
         self.read_or_zeros(position, out, |at, out| {
             let file = self.open_segment(&view.handle)?;
@@ -183,7 +192,7 @@ impl LogReader {
                 return Err(fault);
             }
             Err(fault) if fault.is_damage() => {
-                // Halve the range at the begin of a page, until the bad pages are found.
+                // Bisect the range at page boundaries until the unreadable pages are isolated.
                 let middle = (position + out.len() as u64 / 2) / PAGE * PAGE;
                 let first = (middle.max(position / PAGE * PAGE + PAGE) - position) as usize;
                 if let Some((low, high)) =
@@ -200,7 +209,7 @@ impl LogReader {
         Ok(())
     }
 
-    /// Verifies adjacent blocks, whose content is `bytes`, and notes their damage.
+    /// Verifies adjacent blocks, whose content is `bytes`, and records any corruption.
     pub(crate) fn examine(&self, view: &View, run: &[Block], mut bytes: &[u8]) -> Result<(), Fault> {
         for block in run {
             let (own, rest) = bytes.split_at(block.len());
@@ -212,8 +221,8 @@ impl LogReader {
         Ok(())
     }
 
-    /// Replaces the known damage of a block by that of `bytes`. Fails if the log's files have changed since
-    /// `view` was taken, because the bytes may then belong to another segment.
+    /// Replaces the known corrupt ranges of a block with those found in `bytes`. Fails if the log's files
+    /// have changed since `view` was taken, because the bytes may then belong to another segment.
     pub(crate) fn note_damage(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
         let segment = view.handle.base;
         let start = block.bytes.start;

@@ -71,8 +71,8 @@ impl LogReader {
         }
     }
 
-    /// Reads the whole batch at `at`, whose header is known. Checks the length of a large batch first,
-    /// because a damaged one could fill the memory with the rest of the segment.
+    /// Reads the whole batch at `at`, whose header is known. The length of a large batch is checked first,
+    /// because a corrupt length could load the rest of the segment into memory.
     pub(crate) fn batch(
         &self,
         scanner: &mut Scanner<'_>,
@@ -92,7 +92,7 @@ impl LogReader {
     pub(crate) fn open_segment(&self, handle: &Arc<Handle>) -> Result<Arc<File>, Fault> {
         let path = || self.segment_path(handle.base);
         let file = self.shared.files.get(handle, false, path)?;
-        // After a removal, the file may belong to a new log with the same name.
+        // If the log was removed, the file may belong to a new log with the same name.
         if self.is_removed() { Err(Fault::os("open", path())(Errno::NOENT)) } else { Ok(file) }
     }
 
@@ -129,12 +129,12 @@ impl LogReader {
                 Ok(index)
             }
             None => {
-                // Checkpoints need the lock, and must not wait for the scan.
+                // Release the lock, because checkpoints need it and must not wait for the scan.
                 drop(slot);
                 let index = Arc::new(self.rebuild_index(view)?);
                 let mut slot = view.handle.index.lock();
                 if matches!(&*slot, SealedIndex::Stored(other) if other.strong_count() == 0) {
-                    // Held in memory, so that the next checkpoint writes it to the store again.
+                    // Keep the index in memory, so that the next checkpoint writes it to the store again.
                     *slot = SealedIndex::Held(Arc::clone(&index));
                 }
                 drop(slot);
@@ -159,12 +159,12 @@ impl LogReader {
         Ok(index)
     }
 
-    /// Returns the error for a read of damaged batches.
+    /// Returns the error for a read of corrupt batches.
     pub(crate) fn unreadable(&self, base: Offset, position: u64) -> Fault {
         Fault::Segment {
             path: self.segment_path(base),
             position,
-            what: "a batch is damaged: check the disk for errors",
+            what: "a batch is corrupt: check the disk for errors",
         }
     }
 }

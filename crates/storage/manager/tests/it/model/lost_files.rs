@@ -1,6 +1,6 @@
-//! Removes, shortens and puts back synced files of a stopped log (docs/adr/0081).
+//! Removes, truncates and restores synced segment files of a stopped log (docs/adr/0081).
 //!
-//! The expected result of a start follows from the model's batches and the sizes of the files alone.
+//! The expected result of recovery is computed from the model's batches and the sizes of the files alone.
 
 use std::{fs, ops::Range, path::PathBuf};
 
@@ -15,9 +15,10 @@ use crate::support::{self, contents};
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// Each round stops the log, changes files, and starts it. The flag is true for a kill.
+    /// Each round stops the log, changes files, and opens the log again. The flag is true if the stop is a
+    /// kill.
     rounds: Vec<(bool, Vec<Change>)>,
-    /// True if the operator accepts the loss in the end. Otherwise all files return.
+    /// True if the operator accepts the loss in the end. Otherwise all files are restored.
     gives_up: bool,
 }
 
@@ -25,7 +26,8 @@ pub(super) struct Plan {
 enum Change {
     Remove(Index),
     RemoveOldest,
-    /// Leaves a number of whole batches. If the flag is set, half of the next one stays too.
+    /// Truncates a file to a number of complete batches. If the flag is set, half of the next batch stays
+    /// too.
     Shorten(Index, Index, bool),
     PutBack(Index),
 }
@@ -87,7 +89,7 @@ impl File {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// The log opens, and begins with the file at this place.
+    /// The log opens, and begins with the file at this index.
     Opens(usize),
     /// No byte is left, as on a new disk.
     Empty,
@@ -99,7 +101,7 @@ struct Disk {
     files: Vec<File>,
     /// The log start before the first change.
     start: Offset,
-    /// Place of the file with which the log began when it was last open.
+    /// Index of the file with which the log began when it was last open.
     first: usize,
 }
 
@@ -125,7 +127,8 @@ impl Disk {
         }
     }
 
-    /// Returns the place of the oldest file that counts. Older files join the log if they reach its start.
+    /// Returns the index of the oldest file that belongs to the log. Restored older files become part of the
+    /// log again if they lead up to its start without a gap.
     fn begin(&self) -> usize {
         self.files[..self.first].iter().rposition(|file| !file.is_whole()).map_or(0, |broken| broken + 1)
     }
@@ -140,7 +143,7 @@ impl Disk {
         }
     }
 
-    /// Returns the offsets that a salvage must give up.
+    /// Returns the offsets that a salvage must discard.
     fn lost(&self) -> Vec<Offset> {
         self.files[self.first..].iter().flat_map(File::lost).filter(|at| *at >= self.start).collect()
     }
@@ -193,7 +196,8 @@ impl Run {
             self.check_salvage(&disk);
         }
         if !matches!(outcome, Outcome::Opens(_)) {
-            // The model knows no empty batches, so the whole log is truncated, as in a refill.
+            // The model cannot represent the empty batches that a salvage writes, so the whole log is
+            // truncated, as in a resync.
             self.step(&Step::StartAt(self.model.log_end));
         }
         self.log().set_loss(None).expect("stores");
@@ -246,7 +250,8 @@ impl Run {
         }
     }
 
-    /// Checks that the log is the model's from the file at `first` on, and that no older file was deleted.
+    /// Checks that the log equals the model from the file at index `first` on, and that older files were kept
+    /// in a stray directory instead of being deleted.
     fn check_opened(&mut self, disk: &mut Disk, first: usize) {
         disk.first = first;
         let base = disk.files[first].offsets.start;

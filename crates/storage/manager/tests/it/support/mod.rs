@@ -1,4 +1,4 @@
-//! Helpers for the tests: a formatted temporary dir, a stopped clock, and batches.
+//! Helpers for the tests: a formatted temporary log directory, a stopped clock, and batches.
 #![allow(dead_code, missing_docs, unreachable_pub, reason = "each test file uses a part")]
 
 use std::{
@@ -57,14 +57,14 @@ impl TestDir {
         self.temporary.path()
     }
 
-    /// Opens the dir. Each read from a file is verified, so that all tests also check the digests of the
-    /// indexes.
+    /// Opens the log directory. Each read from a file is verified, so that all tests also check the digests
+    /// of the indexes.
     pub fn open(&self, options: DirOptions) -> LogDir {
         let options = DirOptions { verify_interval: Duration::ZERO, ..options };
         LogDir::open(self.path(), options, Arc::clone(&self.clock) as Arc<dyn Clock>).expect("opens")
     }
 
-    /// Opens the dir and its only log.
+    /// Opens the log directory and its only log.
     pub fn reopen(&self, options: DirOptions, config: &LogConfig) -> (LogDir, Log, LoadReport) {
         let dir = self.open(options);
         let collect = Collect::new(config.clone());
@@ -94,7 +94,7 @@ pub fn contents(dir: &Path) -> Contents {
     entries.map(|entry| (entry.file_name(), fs::read(entry.path()).expect("reads"))).collect()
 }
 
-/// Replaces a closed log by the salvaged one. Returns the price.
+/// Replaces a closed log by the salvaged one. Returns what the salvage has discarded and aborted.
 pub fn salvage(log: &mut Log) -> Salvage {
     assert!(log.is_closed());
     let collect = Collect::new(LogConfig::clone(log.config()));
@@ -203,7 +203,7 @@ pub struct Recording {
     pub log: Arc<parking_lot::Mutex<Option<Log>>>,
 }
 
-/// Opens the dir and loads its only log. Also returns the calls that the loader received.
+/// Opens the log directory and loads its only log. Also returns the calls that the loader received.
 pub fn load(files: &TestDir, options: DirOptions) -> (LogDir, Log, Loaded) {
     let dir = files.open(options);
     let recording = Recording::default();

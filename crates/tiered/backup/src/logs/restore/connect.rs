@@ -1,4 +1,4 @@
-//! Recognises the topics of Kafka Connect by their keys.
+//! Recognizes the internal topics of Kafka Connect by their record keys.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) struct Connectors {
 }
 
 impl Connectors {
-    /// Notes the first key of a batch.
+    /// Records the connector name in the first key of a batch, if it has one.
     pub(super) fn note(&mut self, batch: &Batch) {
         let Ok(mut records) = batch.records() else { return };
         let key = records.try_next().ok().flatten().and_then(|record| record.key).unwrap_or_default();

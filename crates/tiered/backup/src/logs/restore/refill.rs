@@ -1,4 +1,7 @@
-//! Gives an elected replica the records that it has lost, and that the backup has.
+//! Restores a pending leader of a compacted partition from the backup if it has lost records (ADR 0042).
+//!
+//! Without this step, the leader's first new record would start a new series that displaces the better
+//! backup.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -25,10 +28,10 @@ use crate::logs::find_series;
 
 const NO_DISK: &str = "the local log cannot be written. Check this broker's disk and its free space";
 
-/// Refills the held replicas of compacted topics.
+/// Restores the pending leaders of compacted topics from their backups.
 #[derive(Debug, Default)]
 pub struct Refills {
-    /// One partition at a time has chunks in memory.
+    /// Ensures that only one partition at a time has chunks in memory.
     turn: Mutex<()>,
 }
 
@@ -63,7 +66,7 @@ impl CompactedBackups for Refills {
                 return Ok(Refill::SkipEpochs(used));
             }
             if !backup.damage.is_empty() {
-                warn!("{name} cannot use all of its backup: {}. Check the store", backup.damage.join(", "));
+                warn!("{name} cannot use all of its backup: {}. Check the bucket", backup.damage.join(", "));
             }
             let Some(last) = backup.last() else { return Ok(Refill::Needless) };
             if !is_behind(&log.lineage, log.is_incomplete, &last) {
@@ -74,8 +77,8 @@ impl CompactedBackups for Refills {
             }
             write(bucket, held, &backup.chains[0], &last, last.log_start.max(log.lineage.log_start)).await?;
             warn!(
-                "{name} was behind the bucket: its log ended at offset {}. It has the records of its backup \
-                 again, and continues at offset {}. Later records are lost",
+                "{name} was behind the bucket: its log ended at offset {}. It was restored from its backup, \
+                 and continues at offset {}. Later records are lost",
                 log.lineage.log_end, last.end
             );
             Ok(Refill::Done)
@@ -83,13 +86,14 @@ impl CompactedBackups for Refills {
     }
 }
 
-/// Marks the series of `last`. Once the replica leads, its missing start looks like a gap of compaction.
+/// Protects the series of `last` from deletion with a marker object. Once the replica is the leader, its
+/// missing records cannot be distinguished from records that compaction has removed.
 async fn keep(bucket: &Bucket, held: &Held, last: &Chunk) -> Result<(), String> {
     let marker = last.series.keep_marker(&directory(bucket.prefix(), held.replica.id()));
     bucket.put(&marker, Bytes::new()).await.map_err(|error| error.to_string())?;
     warn!(
-        "{} has lost records that its backup may have. That copy stays in the bucket. Get the records from a \
-         drill, and then delete {marker}",
+        "{} has lost records that may be in its backup, so that backup is kept. Recover the records with a \
+         restore test, and then delete {marker}",
         held.replica.name()
     );
     Ok(())
@@ -103,7 +107,8 @@ fn last_epoch(log: &HeldLog) -> LeaderEpoch {
     log.lineage.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
-/// Replaces the whole log. Its old records may have keys whose tombstones the backup no longer has.
+/// Replaces the whole log instead of appending to it, because its old records may have keys whose tombstones
+/// are no longer in the backup.
 async fn write(
     bucket: &Bucket,
     held: &Held,

@@ -1,4 +1,4 @@
-//! Downloads the chunks of a partition, and falls back to older ones if they are damaged.
+//! Downloads and verifies the chunks of a partition, and falls back to an older series if they are corrupt.
 
 use futures::{StreamExt as _, stream};
 use ottla_bucket::Bucket;
@@ -15,10 +15,12 @@ use ottla_types::{Millis, TopicPartition, TopicPartitionId};
 use super::{Connectors, PARALLEL, Verified};
 use crate::logs::find_series;
 
-/// Maximum size of a chunk in bytes, which fits the largest batch. A larger object counts as damaged.
+/// Maximum size of a chunk in bytes, which is enough for the largest batch. A larger object counts as
+/// corrupt.
 const MAX_CHUNK_BYTES: u64 = 2 << 30;
 
-/// Returns the batches of a chunk, or its damage. Fails if the store fails, or the format is newer.
+/// Returns the batches of a chunk. The inner error describes a corrupt or missing chunk. The outer error
+/// means that object storage failed or that the format is newer.
 pub(in crate::logs) async fn download(
     bucket: &Bucket,
     id: TopicPartitionId,
@@ -31,7 +33,7 @@ pub(in crate::logs) async fn download(
     match bucket.get(&path, stored.size).await {
         Ok(object) => {
             stored.chunk.check_format(id, &path, &object)?;
-            Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is damaged: {why}")))
+            Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is corrupt: {why}")))
         }
         Err(error) if error.is_missing() => Ok(Err(format!("{path} is missing"))),
         Err(error) => Err(error.to_string()),
@@ -39,7 +41,7 @@ pub(in crate::logs) async fn download(
 }
 
 impl Verified {
-    /// Returns the intact beginning of the newest series that has one.
+    /// Returns the intact prefix of the newest series that has one.
     pub(super) async fn read(
         bucket: &Bucket,
         history: &History,
@@ -98,7 +100,7 @@ impl Verified {
         Ok(())
     }
 
-    /// Reports the offsets that were backed up, and are not restored.
+    /// Reports the offsets that were backed up but will not be restored.
     fn compare_with(&mut self, all: &[Series]) {
         let end = self.range().end;
         let name = &self.name;

@@ -18,7 +18,7 @@ impl Logs {
     /// Downloads the records of a partition into its empty `log`, and closes the log.
     ///
     /// # Errors
-    /// If the store or the disk fails, or an object has changed since it was verified.
+    /// If object storage or the disk fails, or if an object has changed since it was verified.
     pub(crate) async fn write(
         &self,
         bucket: &Bucket,
@@ -41,8 +41,9 @@ impl Logs {
 }
 
 impl Verified {
-    /// Returns the newest chain that was whole at `end`. In a later one, compaction may have removed the
-    /// values that the keys had there. Without such a chain, the oldest one lacks the fewest values.
+    /// Returns the newest chain that had a complete copy of the log at or before `end`. In a later chain,
+    /// compaction may have removed the values that the keys had at that offset. If there is no such chain,
+    /// returns the oldest one, which lacks the fewest values.
     fn chain_at(&self, end: Offset) -> &[Stored] {
         let was_whole = |stored: &Stored| stored.chunk.is_whole && stored.chunk.end <= end;
         let chain = self.chains.iter().find(|chain| chain.iter().any(was_whole));
@@ -59,8 +60,8 @@ fn append(log: &mut Log, batches: &[Stamped], log_start: Offset) -> Result<(), F
     if batches.is_empty() { Ok(()) } else { log.append(batches).map(drop) }
 }
 
-/// Returns an empty batch at the end of a chunk. Compaction, too, leaves one for removed records at a log's
-/// end.
+/// Returns an empty batch that extends the log to the end of a chunk. Compaction leaves the same kind of
+/// batch when it removes the last records of a log.
 pub(super) fn empty_end(last: &Chunk) -> Stamped {
     let empty = Batch::parse(&BatchBuilder::new(0).build(), 0).expect("the batch was just built");
     empty.stamp(last.end - 1, last.last_epoch)

@@ -1,4 +1,4 @@
-//! Tests of the partitions behind endpoints.
+//! Tests of the mapping from endpoints to partitions.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Checks of a topology that need no topics.
+//! Checks of a topology that do not depend on the cluster's topics.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +9,7 @@ use crate::types::streams::MAX_SUBTOPOLOGY_ID;
 
 /// Checks counts, indexes and duplicates.
 pub(super) fn check_form(topology: &Topology) -> Result<(), ApiError> {
-    // Kafka could not load such a record.
+    // Kafka could not load a record with a negative epoch.
     if topology.epoch < 0 {
         return Err(invalid("Topology epoch must be non-negative."));
     }
@@ -23,7 +23,7 @@ pub(super) fn check_form(topology: &Topology) -> Result<(), ApiError> {
         check_internal_topics(subtopology)?;
         if !has_valid_indexes(subtopology) {
             return Err(invalid(format!(
-                "A copartition group of subtopology {id} has an index without a topic."
+                "A copartition group of subtopology {id} has a topic index that is out of range."
             )));
         }
     }

@@ -1,4 +1,5 @@
-//! Compares a topology with the topics of the cluster.
+//! Configures a topology against the cluster's topics: determines the number of tasks of each subtopology,
+//! and which internal topics are missing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,11 +15,12 @@ use super::{
 };
 use crate::types::streams::{Status, StatusCode};
 
-/// Most tasks of a topology. A larger topology gets a status instead of tasks.
+/// Maximum number of tasks in a topology. Members of a larger topology get an error status instead of tasks.
 const MAX_TASKS: i64 = 100_000;
-/// Most partitions that a topology needs, summed over its subtopologies. A larger topology gets a status.
+/// Maximum number of partitions that a topology may need, summed over its subtopologies. Members of a larger
+/// topology get an error status.
 const MAX_PARTITIONS: i64 = 1_000_000;
-/// Most names in a text about missing topics, as in Kafka. Further topics are only counted.
+/// Maximum number of missing topics that a message names, as in Kafka. Further topics are only counted.
 const MAX_NAMED_TOPICS: usize = 3;
 
 type Subtopologies = BTreeMap<Arc<str>, ConfiguredSubtopology>;
@@ -55,7 +57,8 @@ fn with_counts(subtopology: &Subtopology, counts: &Counts<'_>) -> ConfiguredSubt
     ConfiguredSubtopology { tasks: counts.tasks(subtopology).unwrap_or(0), topics }
 }
 
-/// Returns the internal topics that do not exist, sorted by name. The others must have the right counts.
+/// Returns the internal topics that do not exist, sorted by name. Fails if an existing one has the wrong
+/// partition count.
 fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Result<Vec<TopicInfo>, Obstacle> {
     let internal = subtopologies.values().flat_map(|it| it.topics.internal_topics());
     let internal: BTreeMap<&str, &TopicInfo> = internal.map(|topic| (&*topic.name, topic)).collect_tree();
@@ -75,7 +78,8 @@ fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Resu
     Ok(missing)
 }
 
-/// Checks the limits that bound assignments, endpoints and the creation of topics.
+/// Checks the limits that bound the size of assignments and endpoint lists, and the number of partitions to
+/// create.
 fn check_size(subtopologies: &Subtopologies, image: &Image) -> Result<(), Obstacle> {
     let mut tasks = 0_i64;
     let mut partitions = 0_i64;

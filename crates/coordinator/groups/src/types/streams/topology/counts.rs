@@ -1,4 +1,4 @@
-//! Derives the partition counts of internal topics, with the results of Kafka 4.4.
+//! Derives the partition counts of a topology's internal topics, with the same results as Kafka 4.4.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,7 @@ use ottla_types::{CollectTree, java_string_hash};
 
 use super::{CopartitionGroup, Obstacle, Subtopology, Topology, existing_count, invalid, short};
 
-/// Most topics in the text about unequal partition counts. Further topics are left out.
+/// Maximum number of topics that the message about unequal partition counts lists.
 const MAX_LISTED_TOPICS: usize = 20;
 
 /// Partition counts by topic name.
@@ -76,10 +76,11 @@ impl<'a> Counts<'a> {
         subtopology.input_topics().filter_map(|name| self.actual(name)).max()
     }
 
-    /// Gives each repartition topic without a count the largest known count among its first writer's inputs.
+    /// Gives each repartition topic without a count the largest known count among the inputs of the first
+    /// subtopology that writes to it.
     ///
-    /// Kafka visits all subtopologies in rounds, and its result depends on that order. The queue has the same
-    /// order, but visits a subtopology again only after one of its inputs got a count.
+    /// Kafka iterates over all subtopologies repeatedly, and its result depends on that order. The queue
+    /// reproduces the order, but only revisits a subtopology after one of its inputs has got a count.
     fn derive_repartitions(&mut self, subtopologies: &[&'a Subtopology]) {
         let mut readers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, &subtopology) in subtopologies.iter().enumerate() {
@@ -153,7 +154,8 @@ impl<'a> Counts<'a> {
         if external.values().any(|&count| count != largest) {
             return Err(unequal(&external));
         }
-        // Kafka looks at the fixed topics of the whole topology here, also at those outside the group.
+        // Here Kafka considers the fixed topics of the whole topology, including those outside the
+        // copartition group.
         let wanted = match repartitions.fixed_counts.first() {
             Some(_) if external.is_empty() && repartitions.fixed_counts.len() > 1 => {
                 return Err(unequal(&internal));
@@ -175,8 +177,8 @@ impl<'a> Counts<'a> {
     }
 }
 
-/// Returns the subtopologies in the order of Java's `HashMap`. Some counts depend on the order, and they must
-/// fit the internal topics that Kafka has created.
+/// Returns the subtopologies in the iteration order of Java's `HashMap`, because some counts depend on the
+/// order and must match the internal topics that Kafka has already created.
 fn in_kafka_order(topology: &Topology) -> Vec<(&Arc<str>, &Subtopology)> {
     let mut ordered: Vec<_> = topology.subtopologies.iter().collect();
     let buckets = (ordered.len() * 4).div_ceil(3).next_power_of_two().max(16);

@@ -170,7 +170,7 @@ fn shortens_status_when_many_topics_do_not_fit() {
 
 #[test]
 fn follows_kafkas_order_when_the_count_depends_on_it() {
-    // Kafka visits 1 before 2, and 10 after 2. Only then is the count of r known.
+    // Kafka visits 1 before 2, but 10 after 2, and the count of r is only known after 2 was visited.
     for (id, count) in [("1", 2), ("10", 6)] {
         let parts = [(id, "a | r | s"), ("2", "b | | r"), ("3", "| s")];
         let subtopologies = parts.into_iter().map(|(id, text)| (Arc::from(id), part(text))).collect();
@@ -192,7 +192,7 @@ fn refuses_topology_when_counts_cannot_be_derived() {
     assert!(refusal(&topology(&["| r | s", "| s | r"])).contains("topics. There may be loops"));
     assert!(refusal(&topology(&["a | r"])).ends_with("is never used as a sink topic."));
     assert_eq!(refusal(&topology(&["a", "| | | c"])), "No source topics found for subtopology 1");
-    // A source topic gives a loop its count.
+    // A loop can be resolved if it also reads a source topic.
     assert_eq!(tasks(&configure(&topology(&["a | r | s", "| s | r"]), "a=2")), [2, 2]);
 }
 
@@ -241,7 +241,7 @@ fn gives_status_when_the_topology_is_too_large() {
     assert!(misfit(&topology(&["| r=100000 | | a b c d e f g h i j"]), "").contains("1100000 partitions"));
 }
 
-/// Returns subtopologies that use a few names in every role.
+/// Generates subtopologies that reuse a few topic names in every role.
 fn any_part() -> impl Strategy<Value = Subtopology> {
     let list = |words: &'static [&'static str]| {
         vec(proptest::sample::select(words), 0..3).prop_map(|words| words.join(" "))

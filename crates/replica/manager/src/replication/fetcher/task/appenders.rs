@@ -1,4 +1,5 @@
-//! Jobs that check and append the partitions of a large response side by side (docs/adr/0055).
+//! Jobs that validate and append the partitions of a large response in parallel, so that a follower's
+//! throughput is not limited to what the fetcher's own task can append (docs/adr/0055).
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -24,12 +25,12 @@ pub(super) struct Append {
 }
 
 impl Append {
-    /// True if the replica's log start is higher than the request has reported.
+    /// True if the replica's log start offset is higher than the one that the request reported.
     pub(super) fn moves_log_start(&self) -> bool {
         self.replica.view().log_start > self.sent.log_start
     }
 
-    /// True if there are records, and no log start must be synced after them.
+    /// True if there are records, and no new log start offset must be synced after appending them.
     pub(super) fn has_only_records(&self) -> bool {
         !self.fetched.records.is_empty()
             && self.fetched.log_start <= self.sent.log_start
@@ -37,7 +38,7 @@ impl Append {
     }
 }
 
-/// The partitions that wait for a job, and the jobs. There is no job while there is no work.
+/// The running jobs and the partitions that wait for one. Jobs exist only while there is work.
 #[derive(Default)]
 pub(super) struct Appenders {
     /// Has at most the partitions of two responses.
@@ -57,7 +58,7 @@ pub(super) fn most(runtime: &Handle) -> usize {
 }
 
 impl FetcherDriver {
-    /// Leaves a partition to the jobs. [`start_appenders`](Self::start_appenders) must follow.
+    /// Queues a partition for the jobs. The caller must then call [`start_appenders`](Self::start_appenders).
     pub(super) fn hand_over(&self, append: Append) {
         let is_awaited = self.core.lock().hand_over(&append.fetched.key, append.sent.leader_epoch);
         let queue = &mut self.appenders.lock().queue;
@@ -79,7 +80,8 @@ impl FetcherDriver {
         }
     }
 
-    /// Gives up the jobs that use this log dir now, and pauses their partitions. New jobs do the rest.
+    /// Abandons the jobs that are in a call to the disk of this log directory, and pauses their partitions.
+    /// New jobs take over the rest of the queue.
     pub(super) fn replace_appenders_in(self: &Arc<Self>, dir: usize, runtime: &Handle) {
         let is_stuck = |appender: &mut Appender| appender.turn.replace_if_in(dir);
         let stuck: Vec<_> = self.appenders.lock().running.extract_if(.., is_stuck).collect();
@@ -102,7 +104,7 @@ impl FetcherDriver {
                 slice.yield_if_over().await;
             } else {
                 self.wake();
-                // Tokio runs a woken task on this worker, and only after this job has yielded.
+                // Tokio runs the woken fetcher task on this same worker, and only after this job has yielded.
                 yield_now().await;
             }
         }

@@ -1,4 +1,7 @@
-//! Brings replicas whose next records the leader lacks into the range of the leader's log.
+//! Handles followers whose fetch offset is outside the leader's local log.
+//!
+//! The fetcher asks the leader for its offsets with ListOffsets, and then truncates or clears the follower's
+//! log. If the next records are only in remote storage, the follower skips them and continues after them.
 
 use std::{sync::Arc, task::Poll};
 
@@ -19,13 +22,14 @@ use crate::{
     },
 };
 
-/// A partition to locate.
+/// A partition whose fetch offset is out of range.
 struct Lost {
     name: TopicPartition,
     leader_epoch: LeaderEpoch,
-    /// True if the leader may have remote records. They stay when a topic loses its settings for tiering.
+    /// True if the leader may have remote records, which remain even after tiering is disabled for the topic.
     may_be_remote: bool,
-    /// True if the follower skips all records that are copied, also those on the leader's disk (KIP-1023).
+    /// True if the follower skips all uploaded records, even those that are still on the leader's disk
+    /// (KIP-1023).
     skips_copied: bool,
 }
 
@@ -126,7 +130,8 @@ async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Ve
     };
     let ends = ask(&|_| Some(message::LATEST)).await?;
     let locals = ask(&|one| one.may_be_remote.then_some(message::EARLIEST_LOCAL)).await?;
-    // In this order, retention between both answers does not look like remote records.
+    // The local start is requested first, so that retention between the two responses cannot make it look as
+    // if there were remote records.
     let starts = ask(&|_| Some(message::EARLIEST)).await?;
     let uncopied = ask(&|one| one.skips_copied.then_some(message::FIRST_UNCOPIED)).await?;
     let mut ranges = Vec::new();
@@ -167,8 +172,8 @@ async fn epoch_before(
     Ok(previous.map(|previous| if previous.end_offset >= offset { previous.epoch } else { epoch }))
 }
 
-/// Lets the log continue after the leader's remote records, if it ends at a `position` among them.
-/// Returns `None` while it waits for remote storage.
+/// If the log ends at a `position` within the leader's remote records, makes it continue after them. Returns
+/// `None` while waiting for remote storage.
 fn skip_remote(
     replica: &Replica,
     turn: &Turn,
