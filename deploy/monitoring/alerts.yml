@@ -6,8 +6,8 @@ groups:
         expr: up{job="ottla"} == 0
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-      # A quick restart escapes BrokerDown.
+          summary: "{{ $labels.instance }} does not respond"
+      # BrokerDown does not fire for a quick restart.
       - alert: BrokerRestartsOften
         expr: changes(process_start_time_seconds{job="ottla"}[1h]) >= 3
         annotations:
@@ -17,23 +17,23 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $labels.role }} {{ $labels.peer }} at {{ $labels.address }}. Its log has the cause"
-      # Only controllers have the metric, so the job must scrape them. The sum is 0 if none of them answers.
+      # Only controllers have the metric, so the job must scrape them. The sum is 0 if none of them responds.
       - alert: NoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount or 0 * up{job="ottla"}) != 1
         for: 1m
         annotations:
           summary: "There are {{ $value }} active controllers instead of one. Partitions on failed brokers get no new leaders, and writes to them fail. Start the missing controllers"
-      # The brokers' number also counts dead leaders while no controller is active. A broker that is cut off counts too many.
+      # The brokers' metric also counts dead leaders while no controller is active. `min` ignores an isolated broker, which counts too many.
       - alert: OfflinePartitions
         expr: min by (job) (ottla_offline_partitions) > 0 or max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
         annotations:
-          summary: "{{ $value }} partitions have no leader that runs, so clients cannot use them"
+          summary: "{{ $value }} partitions have no running leader, so clients cannot use them"
           description: >-
-            Start the brokers of their replicas. If a broker or its disk is lost for good, the partitions wait for you.
+            Start the brokers of their replicas. If a broker or its disk is permanently lost, the partitions stay offline until you act.
             `ottla cluster status` shows where the available logs end, and which records they lack.
             `ottla kafka-leader-election --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions`
-            elects the best running replica, and gives up the records that it lacks.
+            elects the best running replica, and discards the records that it lacks.
       - alert: PartitionsBelowMinInSyncReplicas
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m
@@ -65,24 +65,24 @@ groups:
       - alert: LogDirectoryHangs
         expr: ottla_log_dir_hung == 1
         annotations:
-          summary: "The disk of {{ $labels.logDirectory }} on {{ $labels.instance }} does not answer"
-      # The second half covers damage that a broker finds before the first scrape.
-      - alert: DamageFound
-        expr: increase(ottla_log_dir_damage_found_total[1h]) > 0 or ottla_log_dir_damage_found_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600
+          summary: "The disk of {{ $labels.logDirectory }} on {{ $labels.instance }} does not respond"
+      # The second half covers corruption that a broker finds before the first scrape.
+      - alert: CorruptionFound
+        expr: increase(ottla_log_dir_corruption_found_total[1h]) > 0 or ottla_log_dir_corruption_found_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600
         annotations:
-          summary: "{{ $labels.instance }} has found damaged records in {{ $labels.logDirectory }}. Check the disk"
-      - alert: DamageNotRepaired
-        expr: ottla_replicas_damaged > 0
+          summary: "{{ $labels.instance }} has found corrupt records in {{ $labels.logDirectory }}. Check the disk"
+      - alert: CorruptionNotRepaired
+        expr: ottla_replicas_corrupt > 0
         for: 10m
         annotations:
-          summary: "{{ $value }} replicas on {{ $labels.instance }} stay damaged. The broker's log names the offsets and the remedy"
+          summary: "{{ $value }} replicas on {{ $labels.instance }} are still corrupt. The broker's log names the offsets and the remedy"
       - alert: ReplicasHaveLostRecords
         expr: ottla_replica_losses_total > 0 and time() - process_start_time_seconds < 3600
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} had lost records when it started. Check the disk"
           description: >-
-            They stay out of the ISR until another replica has refilled them, which needs room for a second copy of each log.
-            A partition without a healthy replica may wait for you. The broker's log names the missing offsets and the remedy.
+            They stay out of the ISR until they have resynced from another replica, which needs free space for a second copy of each log.
+            A partition without a healthy replica may stay offline until you act. The broker's log names the missing offsets and the remedy.
       - alert: RevocationListExpires
         expr: ottla_ssl_crl_remaining_seconds < 21600
         annotations:
@@ -97,20 +97,20 @@ groups:
         for: 10m
         annotations:
           summary: "{{ $labels.instance }} does not back up metadata and offsets, so a restore would get old ones. Its log names the cause"
-      - alert: BackupObjectsDamaged
-        expr: increase(ottla_backup_damaged_objects_total[5m]) > 0
+      - alert: BackupObjectsCorrupt
+        expr: increase(ottla_backup_corrupt_objects_total[5m]) > 0
         annotations:
-          summary: "{{ $labels.instance }} has read damaged objects of the backup, and writes them again. Check the store"
+          summary: "{{ $labels.instance }} has read corrupt objects of the backup, and writes them again. Check the object storage"
       - alert: CompactedBackupIsOld
         expr: increase(ottla_backup_compacted_errors_total[5m]) > 0 or time() - (ottla_backup_compacted_timestamp_seconds > 0) > 900
         for: 10m
         annotations:
-          summary: "{{ $labels.instance }} is behind with the backup of compacted topics, so a restore would get old records. Check its log, and its link to the store"
+          summary: "{{ $labels.instance }} is behind with the backup of compacted topics, so a restore would get old records. Check its log, and its connection to the object storage"
       - alert: ConsumerGroupLags
         expr: max by (job, consumergroup) (ottla_group_lag) > 100000
         for: 10m
         annotations:
-          summary: "Group {{ $labels.consumergroup }} has not read {{ $value }} records"
+          summary: "Group {{ $labels.consumergroup }} has a lag of {{ $value }} records"
       - alert: GroupStaysRebalancing
         expr: max by (job, consumergroup) (ottla_group_rebalancing) == 1
         for: 10m
@@ -131,19 +131,19 @@ groups:
         for: 10m
         annotations:
           summary: "Share group {{ $labels.group }} gets no new records from {{ $value }} partitions of {{ $labels.topic }}. `ottla cluster status` names the cause"
-      - alert: RemoteCopyLags
-        expr: ottla_remote_copy_behind_seconds{topic=""} > 900
+      - alert: RemoteUploadLags
+        expr: ottla_remote_upload_lag_seconds{topic=""} > 900
         annotations:
-          summary: "Copies of {{ $labels.instance }} to the bucket have lagged for {{ $value | humanizeDuration }}. Its disks may fill up"
-      - alert: RemoteStoreFails
+          summary: "Uploads from {{ $labels.instance }} to the bucket have lagged for {{ $value | humanizeDuration }}. Its disks may fill up"
+      - alert: RemoteStorageFails
         expr: increase(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[3m]) > 0 or increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[3m]) > 0 or increase(kafka_server_brokertopicmetrics_remotedeleteerrors_total{topic=""}[3m]) > 0
         for: 5m
         annotations:
-          summary: "{{ $labels.instance }} cannot copy, read or delete remote segments. Its log names the object and the remedy"
-      - alert: RemoteObjectsDamaged
-        expr: increase(ottla_remote_damaged_objects_total[10m]) > 0
+          summary: "{{ $labels.instance }} cannot upload, read or delete remote segments. Its log names the object and the remedy"
+      - alert: RemoteObjectsCorrupt
+        expr: increase(ottla_remote_corrupt_objects_total[10m]) > 0
         annotations:
-          summary: "{{ $labels.instance }} has found missing or damaged objects in the bucket. Its log names them"
+          summary: "{{ $labels.instance }} has found missing or corrupt objects in the bucket. Its log names them"
       - alert: RemoteRecordsOrphaned
         expr: ottla_remote_orphaned_topics > 0
         for: 5m
@@ -153,36 +153,36 @@ groups:
         expr: ottla_remote_missing_segments > 0
         annotations:
           summary: "The bucket lacks {{ $value }} segments that {{ $labels.instance }} needs. Its log names the offsets"
-      - alert: RemoteCheckHoldsPartitions
-        expr: ottla_remote_held_partitions > 0
+      - alert: RemoteLeadersPending
+        expr: ottla_remote_pending_leaders > 0
         for: 1m
         annotations:
-          summary: "{{ $value }} partitions on {{ $labels.instance }} are offline until they are compared with the bucket. Its log has the reason"
+          summary: "{{ $value }} partitions on {{ $labels.instance }} are offline until their pending leaders have compared their logs with remote storage. Its log has the reason"
       - alert: BucketIsNotOwned
         expr: ottla_remote_not_owner > 0
         for: 2m
         annotations:
-          summary: "{{ $labels.instance }} does not own its bucket, so it copies nothing and its disks fill up. Its log names the remedy"
-      - alert: RemoteDeletionsHeld
-        expr: ottla_remote_deletions_held > 0
+          summary: "{{ $labels.instance }} does not own its bucket, so it uploads nothing and its disks fill up. Its log names the remedy"
+      - alert: RemoteDeletionsSuspended
+        expr: ottla_remote_deletions_suspended > 0
         for: 2m
         annotations:
-          summary: "{{ $labels.instance }} deletes no objects, because a clone runs or the metadata went back. Its log names the remedy"
-      - alert: RemoteCopiesUnverified
+          summary: "{{ $labels.instance }} has suspended the deletion of objects, because a clone is running or the metadata was rolled back. Its log names the remedy"
+      - alert: RemoteSegmentsUnverified
         expr: ottla_remote_unverified_partitions > 0
         for: 10m
         annotations:
-          summary: "{{ $labels.instance }} keeps local segments, because it cannot verify their copies. Its log names the remedy"
+          summary: "{{ $labels.instance }} keeps local segments, because it cannot verify the remote segments. Its log names the remedy"
       - alert: RemoteSegmentsUnknown
         expr: ottla_remote_unready_partitions > 0
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} cannot read __remote_log_metadata, so {{ $value }} tiered replicas wait"
-      - alert: BrokerIsCutOff
-        expr: ottla_broker_aside == 1
+      - alert: BrokerIsIsolated
+        expr: ottla_broker_self_fenced == 1
         for: 1m
         annotations:
-          summary: "{{ $labels.instance }} is cut off from its cluster, and serves no clients. Check its network"
+          summary: "{{ $labels.instance }} is isolated from its cluster and has fenced itself, so it serves no clients. Check its network"
       - alert: BalancerIsStuck
         expr: ottla_balancer_stuck == 1
         for: 30m
@@ -195,10 +195,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
       - alert: MemoryRunsOut
-        expr: ottla_memory_used_bytes{part=~"requests|client_state"} / ottla_memory_limit_bytes > 0.7
+        expr: ottla_memory_used_bytes{pool=~"requests|client_state"} / ottla_memory_limit_bytes > 0.7
         for: 15m
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory for {{ $labels.part }}. Give it more memory"
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory pool {{ $labels.pool }}. Give it more memory"
       - alert: ClockSkew
         expr: 10 < abs(ottla_clock_skew_seconds)
         for: 2m

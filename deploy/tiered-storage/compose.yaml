@@ -16,7 +16,7 @@ services:
       <<: *credentials
       AWS_ENDPOINT_URL: http://s3:8333
       KAFKA_OTTLA_REMOTE_STORAGE_URL: s3://records/ottla
-      # Copied segments leave the disk within a second, so the effect is easy to see.
+      # Uploaded segments leave the disk within a second, so the effect is easy to see.
       KAFKA_LOG_RETENTION_CHECK_INTERVAL_MS: 1000
     volumes: ["data:/var/lib/kafka/data"]
     depends_on:

@@ -41,7 +41,7 @@ GROUPS = {
     "tiered-replica": tiered.new_replica,
     "mirror-cost": mirrors.cost,
     "mirror-distant": mirrors.distant,
-    "mirror-switch": mirrors.switch,
+    "mirror-cutover": mirrors.switch,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
     "cluster-partitions": cluster.many_partitions,
@@ -71,7 +71,7 @@ SUITES = {
     "queues": ["share-consumers", "failing-jobs"],
     "compaction": ["compaction"],
     "tiered": ["tiered", "tiered-s3", "tiered-replica"],
-    "mirrors": ["mirror-cost", "mirror-distant", "mirror-switch"],
+    "mirrors": ["mirror-cost", "mirror-distant", "mirror-cutover"],
     "security": ["tls", "idle-tls", "acls", "hostile"],
 }
 #: The suites that need a certain version of Kafka.

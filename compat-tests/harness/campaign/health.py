@@ -12,7 +12,7 @@ from harness.nodes import view
 from harness.nodes.cluster import Cluster, Node
 
 #: The metrics that must return to 0 after a failure.
-_ALARMS = ("ottla_peer_unreachable", "ottla_broker_aside", "ottla_clock_expiry_paused")
+_ALARMS = ("ottla_peer_unreachable", "ottla_broker_self_fenced", "ottla_clock_expiry_paused")
 #: The longest pause in seconds between two looks at a cluster that has a problem.
 _LONGEST_PAUSE = 0.4
 

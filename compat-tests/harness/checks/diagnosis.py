@@ -10,8 +10,8 @@ from harness import balancing, settings
 from harness.clients.browser import request
 
 #: The colour of each severity. The first three are problems.
-TONES = {"fault": "bad", "warning": "warn", "unknown": "warn", "note": "plain", "good": "good"}
-PROBLEMS = ("fault", "warning", "unknown")
+TONES = {"critical": "bad", "warning": "warn", "unknown": "warn", "note": "plain", "good": "good"}
+PROBLEMS = ("critical", "warning", "unknown")
 
 
 def alerts(node, path: str, **query: str) -> list[tuple[str, str]]:
@@ -59,8 +59,8 @@ def check_verdict(node, group: str, severity: str, kind: str, words: str = "") -
     assert found, f"the command lacks {group}"
     verdict, tone = found[0]["findings"][0], TONES[severity]
     assert (verdict["severity"], verdict["kind"]) == (severity, kind), found
-    assert words in f"{verdict['fact']} {verdict['remedy']}", found
-    fact = _ageless(verdict["fact"])
+    assert words in f"{verdict['evidence']} {verdict['remedy']}", found
+    fact = _ageless(verdict["evidence"])
     boxes = [box for box in alerts(node, "/groups/show", group=group) if "No answer from" not in box[1]]
     assert boxes[0][0] == tone and fact in _ageless(boxes[0][1]), boxes
     assert f'>{group}</a></td><td><span class="badge {tone}">{kind}<' in page(node, "/groups", q=group)
@@ -80,7 +80,9 @@ def until_findings(node, *expected: tuple[str, str, str], paths: tuple[str, ...]
         status = _status(node, expected[0][0])
         pages = [alerts(node, path) for path in paths]
         for severity, kind, words in expected:
-            facts = [one["fact"] for one in status["findings"] if (one["severity"], one["kind"]) == (severity, kind)]
+            facts = [
+                one["evidence"] for one in status["findings"] if (one["severity"], one["kind"]) == (severity, kind)
+            ]
             assert any(words in fact for fact in facts), (kind, status["findings"])
             for boxes in pages:
                 assert any(tone == TONES[severity] and words in text for tone, text in boxes), (kind, boxes)

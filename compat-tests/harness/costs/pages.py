@@ -62,7 +62,7 @@ def run(directory: Path, chosen: list[str] | None = None, memory: int = 2_000_00
     if unknown := set(chosen or []) - set(paths()):
         raise SystemExit(f"The console has no page {', '.join(sorted(unknown))}")
     broker = state.StatefulBroker(directory)
-    broker.properties |= browser.address() | {"ottla.console.login.listener": state.BROKER}
+    broker.properties |= browser.address() | {"ottla.console.authentication.listener": state.BROKER}
     broker.write_config()
     broker.prefix = ("prlimit", f"--data={memory}", "--core=0", "env", *ENVIRONMENT)
     with broker:

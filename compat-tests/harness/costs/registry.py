@@ -99,7 +99,7 @@ class _RegistryMeter(Meter):
 def run(directory: Path, _chosen: list[str] | None = None, memory: int = 2_000_000_000) -> Iterator[list[Cost]]:
     """Yields the costs of the load, and of each request."""
     broker = state.StatefulBroker(directory)
-    broker.properties["ottla.schema.registry.login.listener"] = state.BROKER
+    broker.properties["ottla.schema.registry.authentication.listener"] = state.BROKER
     broker.write_config()
     broker.prefix = ("prlimit", f"--data={memory}", "--core=0", "env", *ENVIRONMENT)
     with broker:

@@ -71,12 +71,12 @@ def test_fires_when_the_quorum_loses_its_majority(cluster):
 def test_fires_when_a_broker_steps_aside(cluster):
     """A cut would delay the page by a second, which is the whole scrape timeout of these tests."""
     machines, prometheus = cluster
-    prometheus.until_silent("BrokerIsCutOff")
+    prometheus.until_silent("BrokerIsIsolated")
     assert view.unregister(machines.nodes[1], 3) == 0
-    prometheus.until_firing("BrokerIsCutOff")
+    prometheus.until_firing("BrokerIsIsolated")
     machines.kill(machines.nodes[3])
     machines.boot()
-    prometheus.until_silent("BrokerIsCutOff")
+    prometheus.until_silent("BrokerIsIsolated")
 
 
 def test_fires_when_leaders_die_with_the_quorum(cluster):

@@ -16,11 +16,11 @@ def test_fires_when_the_only_replica_is_damaged(tmp_path, watch):
         node = machines.nodes[1]
         prometheus = watch(node)
         Numbers(machines, [1], FIVE_PER_SEGMENT).write(28)
-        prometheus.until_silent("DamageFound", "DamageNotRepaired")
+        prometheus.until_silent("CorruptionFound", "CorruptionNotRepaired")
         rot.spots(node.segments(TOPIC)[0])[2].flip("value")
-        prometheus.until_firing("DamageFound", "DamageNotRepaired")
+        prometheus.until_firing("CorruptionFound", "CorruptionNotRepaired")
         # The first branch serves brokers that have run for long. The second one needs no scrape before the damage.
-        assert prometheus.branches("DamageFound") == [True, True]
+        assert prometheus.branches("CorruptionFound") == [True, True]
 
 
 def test_fires_when_a_broker_starts_without_a_segment(tmp_path, watch):

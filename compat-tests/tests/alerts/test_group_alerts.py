@@ -117,4 +117,4 @@ def test_fires_when_a_group_without_details_lags(tmp_path):
             for _ in range(11):
                 assert tiering.append(node, topic, build_batch([b"x"] * 10_000))["ErrorCode"] == 0
             [summary] = prometheus.until_firing("ConsumerGroupLags")
-            assert summary == "Group omitted has not read 110000 records"
+            assert summary == "Group omitted has a lag of 110000 records"

@@ -15,12 +15,12 @@ def test_fires_when_the_claim_is_damaged(new_broker, tmp_path, watch):
     prometheus = watch(broker)
     tiering.fill(broker, tiering.create(broker, "orders", {"local.retention.bytes": None}), 15)
     tiering.until_offset(broker, "orders", tiering.LAST_TIERED, 9)
-    prometheus.until_silent("BucketIsNotOwned", "RemoteCopiesUnverified")
+    prometheus.until_silent("BucketIsNotOwned", "RemoteSegmentsUnverified")
     (store / "ottla-owner/claim-1").write_text("{")
     tiering.configure(broker, "orders", {"local.retention.bytes": "1"})
-    prometheus.until_firing("BucketIsNotOwned", "RemoteCopiesUnverified")
+    prometheus.until_firing("BucketIsNotOwned", "RemoteSegmentsUnverified")
     assert claim(broker).returncode == 0
-    prometheus.until_silent("BucketIsNotOwned", "RemoteCopiesUnverified")
+    prometheus.until_silent("BucketIsNotOwned", "RemoteSegmentsUnverified")
 
 
 def test_fires_when_the_metadata_went_back(new_broker, tmp_path, watch):
@@ -28,8 +28,8 @@ def test_fires_when_the_metadata_went_back(new_broker, tmp_path, watch):
     broker = new_broker(tiering.properties(store) | with_metrics())
     raise_retention(broker, store, "orders")
     prometheus = watch(broker)
-    prometheus.until_silent("RemoteDeletionsHeld")
+    prometheus.until_silent("RemoteDeletionsSuspended")
     start_with_old_metadata(broker)
-    prometheus.until_firing("RemoteDeletionsHeld")
+    prometheus.until_firing("RemoteDeletionsSuspended")
     assert claim(broker).returncode == 0
-    prometheus.until_silent("RemoteDeletionsHeld")
+    prometheus.until_silent("RemoteDeletionsSuspended")

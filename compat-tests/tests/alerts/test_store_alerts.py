@@ -41,16 +41,16 @@ def test_fires_when_the_store_is_down(tiered, proxy, watch):
     prometheus, topic = watch(tiered), tiering.offloaded(tiered, "orders")
     metric = lambda name: metrics.of(tiered)[metrics.sample(name)]
     until("a backup", lambda: metric("ottla_backup_timestamp_seconds"))
-    prometheus.until_silent("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld")
+    prometheus.until_silent("RemoteStorageFails", "RemoteUploadLags", "BackupIsOld")
     with proxy.faulty(Fault.REFUSE):
         tiering.fill(tiered, topic, 10)
         tiering.delete_records(tiered, topic, 10)
         read = lambda: tiering.fetch(tiered, topic, 20)
-        prometheus.until_firing("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld", meanwhile=read)
-        until("failed copies, reads and deletions", lambda: read() and all(prometheus.branches("RemoteStoreFails")))
+        prometheus.until_firing("RemoteStorageFails", "RemoteUploadLags", "BackupIsOld", meanwhile=read)
+        until("failed copies, reads and deletions", lambda: read() and all(prometheus.branches("RemoteStorageFails")))
         until("failed backups and an old one", lambda: all(prometheus.branches("BackupIsOld")))
-        assert metric("ottla_remote_copy_behind_seconds") <= metric("ottla_remote_oldest_uncopied_record_age_seconds")
-    prometheus.until_silent("RemoteStoreFails", "RemoteCopyLags", "BackupIsOld")
+        assert metric("ottla_remote_upload_lag_seconds") <= metric("ottla_remote_oldest_pending_record_age_seconds")
+    prometheus.until_silent("RemoteStorageFails", "RemoteUploadLags", "BackupIsOld")
 
 
 def test_fires_when_compacted_topics_get_no_backup(tiered, proxy, watch):
@@ -67,33 +67,33 @@ def test_fires_when_compacted_topics_get_no_backup(tiered, proxy, watch):
 def test_fires_when_the_backup_is_damaged(tiered, bucket, prefix, watch):
     prometheus = watch(tiered)
     tiering.offloaded(tiered, "orders")
-    prometheus.until_silent("BackupObjectsDamaged")
+    prometheus.until_silent("BackupObjectsCorrupt")
 
     def damage() -> None:
         for name in bucket.names(f"{prefix}/ottla-backup/"):
             if "/metadata." in name:
                 bucket.put(name, b"damaged")
 
-    prometheus.until_firing("BackupObjectsDamaged", meanwhile=damage)
-    prometheus.until_silent("BackupObjectsDamaged")
+    prometheus.until_firing("BackupObjectsCorrupt", meanwhile=damage)
+    prometheus.until_silent("BackupObjectsCorrupt")
 
 
 def test_fires_when_an_object_is_damaged(tiered, bucket, prefix, watch):
     prometheus, topic = watch(tiered), tiering.offloaded(tiered, "damaged")
-    prometheus.until_silent("RemoteObjectsDamaged")
+    prometheus.until_silent("RemoteObjectsCorrupt")
     bucket.put(min(name for name in bucket.names(f"{prefix}/{topic}-") if name.endswith(".rsm-manifest")), b"{")
-    prometheus.until_firing("RemoteObjectsDamaged", meanwhile=lambda: tiering.fetch(tiered, topic, 0))
+    prometheus.until_firing("RemoteObjectsCorrupt", meanwhile=lambda: tiering.fetch(tiered, topic, 0))
 
 
 def test_fires_when_a_crashed_leader_waits_for_the_store(tiered, proxy, watch):
     prometheus = watch(tiered)
     tiering.offloaded(tiered, "orders")
-    prometheus.until_silent("RemoteCheckHoldsPartitions")
+    prometheus.until_silent("RemoteLeadersPending")
     tiered.kill()
     with proxy.faulty(Fault.REFUSE):
         tiered.start()
-        prometheus.until_firing("RemoteCheckHoldsPartitions")
-    prometheus.until_silent("RemoteCheckHoldsPartitions")
+        prometheus.until_firing("RemoteLeadersPending")
+    prometheus.until_silent("RemoteLeadersPending")
 
 
 def test_fires_when_the_scrub_misses_an_object(new_broker, tmp_path, watch):

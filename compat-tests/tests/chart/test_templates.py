@@ -113,7 +113,7 @@ def test_selects_each_pod_once_when_controllers_are_separate(render):
         ({"env": [{"name": "CLUSTER_ID", "value": "other"}]}, "Remove CLUSTER_ID"),
         ({"sasl": {"usersSecretName": "users"}}, "SASL needs both"),
         ({"sasl": {"usersSecretName": "all", "nodesSecretName": "all"}}, "Use different Secrets"),
-        ({"acls": {"enabled": True}}, "needs logins"),
+        ({"acls": {"enabled": True}}, "needs authentication"),
         ({"tls": {"requireClientCertificates": True}}, "needs TLS"),
         ({"external": {"type": "LoadBalancer"}}, "Set external.host"),
         ({"external": {"type": "NodePort", "sourceRanges": ["10.0.0.0/8"]}}, "protects only load balancers"),
@@ -133,7 +133,7 @@ def test_accepts_variables_when_the_chart_lacks_their_keys(render):
 
 
 def test_opens_the_console_when_tls_has_no_logins(render):
-    key = "ottla.console.login.listener"
+    key = "ottla.console.authentication.listener"
     assert properties(render(tls={"secretName": "tls"}))[key] == "CLIENTS"
     assert key not in properties(render(tls={"secretName": "tls", "requireClientCertificates": True}))
 
@@ -162,7 +162,7 @@ def test_opens_the_registry_only_to_the_peers_of_clients(render):
 )
 def test_gives_the_registry_the_tls_and_logins_of_clients(render, values, expected):
     keys = properties(render(schemaRegistry={"enabled": True}, **values))
-    own = [keys.get(f"ottla.schema.registry.{key}") for key in ("ssl.enable", "login.listener")]
+    own = [keys.get(f"ottla.schema.registry.{key}") for key in ("ssl.enable", "authentication.listener")]
     assert [*own, keys.get("listener.name.registry.ssl.client.auth")] == expected
 
 

@@ -123,25 +123,25 @@ def test_names_each_harm_when_a_broker_dies(new_tab, new_cluster):
     worker.connection.send(worker.fetch_request(ack(0, 0)))
     status = until_findings(
         node,
-        ("fault", "down", "Broker 3"),
-        ("fault", "offline", "2 partitions (and 2 internal) without a leader: dlq.lost-0, single-0, __"),
-        ("fault", "below minimum", "strict-0"),
+        ("critical", "down", "Broker 3"),
+        ("critical", "offline", "2 partitions (and 2 internal) without a leader: dlq.lost-0, single-0, __"),
+        ("critical", "below minimum", "strict-0"),
         ("warning", "out of sync", "1 partition with a replica out of sync: loose-0"),
         ("warning", "voter behind", "Voter 3"),
     )
     assert status["partitions"]["under_replicated"] == ["loose-0"]
     until_findings(node, ("unknown", "groups unknown", "__consumer_offsets has no leader"), paths=("/", "/groups"))
     write(node, "strict", [{"value": "x"}], acks=1)
-    assert until_verdict(node, "c", "fault", "no leader", "single-0")["lag"] is None
-    until_verdict(node, "f", "fault", "not replicated", "hides 1 record")
-    until_verdict(node, "a", "fault", "cannot commit")
-    assert "not counted" in kinds(until_verdict(node, "i", "fault", "state fails", "loose-0"))
+    assert until_verdict(node, "c", "critical", "no leader", "single-0")["lag"] is None
+    until_verdict(node, "f", "critical", "not replicated", "hides 1 record")
+    until_verdict(node, "a", "critical", "cannot commit")
+    assert "not counted" in kinds(until_verdict(node, "i", "critical", "state fails", "loose-0"))
     tab = new_tab(node)
     tab.open("/")
     assert tab.tile("Partitions") == "4" and "and 4 internal" in tab.text
     tab.inspect("harmed-overview")
     cluster.nodes[2].kill()
-    until_findings(node, ("fault", "no controller", "No active controller"))
+    until_findings(node, ("critical", "no controller", "No active controller"))
 
 
 def test_knows_no_lag_when_a_leader_is_silent(new_cluster):
@@ -152,7 +152,7 @@ def test_knows_no_lag_when_a_leader_is_silent(new_cluster):
     commit(node, "readers", "read", {0: 0})
     until_verdict(node, "readers", "good", "finished")
     silent.pause()
-    until_findings(node, ("fault", "no answer", "Broker 3"))
+    until_findings(node, ("critical", "no answer", "Broker 3"))
     assert until_verdict(node, "readers", "unknown", "lag unknown", "broker 3")["lag"] is None
     assert view.partitions_by(node, "read")[0].leader == 3
 
@@ -171,14 +171,14 @@ def test_names_the_disk_when_it_hangs_or_fills(tmp_path):
         balancing.cordon(node, second)
         until_findings(node, ("note", "cordoned", str(second)))
         with machines.second_disks[node].frozen():
-            until_findings(node, ("fault", "not answering", str(second)))
+            until_findings(node, ("critical", "not answering", str(second)))
         with (second / "other.bin").open("wb") as other:
             total, _, free = shutil.disk_usage(second)
             os.posix_fallocate(other.fileno(), 0, free - total // 22)
             until_findings(node, ("warning", "nearly full", str(second)))
         with (second / "rest.bin").open("wb") as other:
             os.posix_fallocate(other.fileno(), 0, shutil.disk_usage(second).free - (1 << 20))
-        until_findings(node, ("fault", "full", str(second)))
+        until_findings(node, ("critical", "full", str(second)))
 
 
 def test_sees_progress_when_the_console_is_off(new_broker):

@@ -124,12 +124,12 @@ def test_names_the_remedy_when_no_user_can_log_in(tmp_path, new_tab):
     try:
         tab = new_tab(node.start())
         tab.open("/")
-        remedy = "set ottla.console.login.listener to SASL."
+        remedy = "set ottla.console.authentication.listener to SASL."
         assert remedy in tab.text and not tab.main.locator("input").count()
         until("the log line", lambda: remedy in node.log)
         tab.inspect("login-impossible")
         node.terminate()
-        node.properties["ottla.console.login.listener"] = "SASL"
+        node.properties["ottla.console.authentication.listener"] = "SASL"
         node.write_config()
         assert not is_in(node.start(), "") and is_in(node, session(node, node.user, node.password))
     finally:

@@ -76,7 +76,9 @@ def test_names_the_error_when_a_queue_cannot_load(new_cluster):
         keeper.terminate()
         until_led(cluster, STATE_TOPIC, 0, -1)
         worker.fetch()
-        assert until_verdict(node, "workers", "fault", "state fails", "cannot load its state for jobs-0")["lag"] is None
+        assert (
+            until_verdict(node, "workers", "critical", "state fails", "cannot load its state for jobs-0")["lag"] is None
+        )
         start_again(keeper)
         worker.take(3)
         assert worker.acknowledge(ack(0, 2)) == 0

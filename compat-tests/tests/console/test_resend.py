@@ -122,10 +122,10 @@ def test_names_the_rest_when_the_progress_cannot_be_stored(new_broker):
     queue = Queue(new_broker({"offset.metadata.max.bytes": "2"}).start(), "jobs")
     queue.add(queue.letter(str(n)) for n in range(5))
     failed = queue.resend("--yes", "--only=0:1,0:3-", code=1)
-    assert (failed["sent"], failed["complete"], failed["rest"]) == (1, False, "0:3-4")
+    assert (failed["sent"], failed["complete"], failed["remaining"]) == (1, False, "0:3-4")
     assert "sends them twice" in failed["stderr"]
     whole = queue.resend("--yes")
-    assert (whole["complete"], whole["rest"]) == (True, None) and "twice" not in whole["stderr"]
+    assert (whole["complete"], whole["remaining"]) == (True, None) and "twice" not in whole["stderr"]
     assert queue.values() == list("101234")
 
 

@@ -24,7 +24,10 @@ pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.m
 
 HOSTILE = """</title></textarea></pre>"'><script>alert(1)</script><img src=//evil.example onerror=alert(2)>"""
 #: All visitors are anonymous, and ACLs tell them apart by their addresses.
-PROPERTIES = acls.PROPERTIES | {"ottla.console.login.listener": "PLAINTEXT", "offsets.topic.num.partitions": "1"}
+PROPERTIES = acls.PROPERTIES | {
+    "ottla.console.authentication.listener": "PLAINTEXT",
+    "offsets.topic.num.partitions": "1",
+}
 
 
 def run(directory, properties: dict[str, str]):
@@ -37,7 +40,7 @@ def run(directory, properties: dict[str, str]):
 
 @pytest.fixture(scope="module")
 def own(tmp_path_factory):
-    login = {"ottla.schema.registry.login.listener": "PLAINTEXT"}
+    login = {"ottla.schema.registry.authentication.listener": "PLAINTEXT"}
     yield from run(tmp_path_factory.mktemp("own"), registry.address() | login)
 
 

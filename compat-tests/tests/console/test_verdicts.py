@@ -216,7 +216,7 @@ def test_follows_a_queue_when_a_dead_letter_is_due(new_scene):
     assert scene.shows("unknown", "no offset", "first fetch") is None
     worker.take(3)
     assert worker.acknowledge(ack(0, 1, REJECT), ack(2, 2)) == 0
-    scene.shows("fault", "dead letter fails", "dlq.late")
+    scene.shows("critical", "dead letter fails", "dlq.late")
     scene.client.ask(*requests.create_topic(7, "dlq.late", [[1]], {"errors.deadletterqueue.group.enable": "true"}))
     assert scene.shows("warning", "dead letters", "2 dead letters in dlq.late") == 0
     assert f'href="/topics/resend?group={scene.name}' in page(scene.broker, "/groups/show", group=scene.name)

@@ -65,7 +65,7 @@ def test_refuses_only_damaged_batches_when_a_bit_flips(tmp_path, field, topic):
         reported = assert_reported(machines, partition, spot)
         assert lost == [other for other in spots if other.batch.base_offset in reported]
         originals.write([partition])
-        assert machines.metric(node, "ottla_replicas_damaged") == 1
+        assert machines.metric(node, "ottla_replicas_corrupt") == 1
         assert len(rot.lines(node, "is corrupt")) == 1, "many reads cause one error"
 
 
@@ -122,8 +122,8 @@ def test_scrub_finds_damage_by_default_when_no_client_reads(tmp_path):
         machines.until("a pass", lambda: machines.metric(node, "ottla_log_dir_scrub_passes_total"))
         for spot in spots:
             assert_reported(machines, partition, spot)
-        assert machines.metric(node, "ottla_log_dir_damage_found_total") == 3
-        assert machines.metric(node, "ottla_log_dir_damage_repaired_total") == 0
+        assert machines.metric(node, "ottla_log_dir_corruption_found_total") == 3
+        assert machines.metric(node, "ottla_log_dir_corruption_repaired_total") == 0
 
 
 def cached_pages(file: Path) -> int:

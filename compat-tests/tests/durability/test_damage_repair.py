@@ -48,8 +48,8 @@ def test_leader_withdraws_and_is_repaired_when_a_read_fails(tmp_path):
             machines.until(f"another leader of {partition}", lambda: originals.leader(partition) in (2, 3))
             machines.until_logged(leader, f"{rot.name(partition)}: repaired offsets")
         originals.until_healed(partitions)
-        machines.until("the metric to return to 0", lambda: machines.metric(leader, "ottla_replicas_damaged") == 0)
-        for metric in ("ottla_log_dir_damage_found_total", "ottla_log_dir_damage_repaired_total"):
+        machines.until("the metric to return to 0", lambda: machines.metric(leader, "ottla_replicas_corrupt") == 0)
+        for metric in ("ottla_log_dir_corruption_found_total", "ottla_log_dir_corruption_repaired_total"):
             assert [machines.metric(node, metric) for node in machines.brokers] == [len(partitions), 0, 0]
         assert not rot.lines(leader, "resyncs from its leader")
         originals.client.insist((), "ElectLeaders", 1, {"ElectionType": 0, "TopicPartitions": None})

@@ -42,7 +42,7 @@ def test_heals_when_segment_is_restored_from_a_backup(originals, harm, segment):
     machines.boot()
     originals.until_healed(list(originals))
     machines.until("a pass of the scrub", lambda: machines.metric(node, "ottla_log_dir_scrub_passes_total"))
-    assert machines.metric(node, "ottla_replicas_damaged") == 0
+    assert machines.metric(node, "ottla_replicas_corrupt") == 0
     assert not rot.lines(node, " ERROR ")
 
 

@@ -22,7 +22,7 @@ from harness.wire.connection import Connection
 MIB = 1 << 20
 TOPIC = "orders"
 SEGMENTS = f"{TOPIC}-*/*.log"
-RESTED = "ottla_log_dir_background_rest_seconds_total"
+RESTED = "ottla_log_dir_background_throttle_seconds_total"
 PASSES = "ottla_log_dir_scrub_passes_total"
 #: Segments roll soon, and only a change of `cleanup.policy` is missing for their compaction.
 SMALL_SEGMENTS = {"segment.bytes": str(2 * MIB), "min.cleanable.dirty.ratio": "0.01"}
@@ -209,7 +209,7 @@ def test_loads_only_what_it_sends_when_memory_is_small(new_node):
         second = consumer.poll()
         assert 2 * MIB < second <= disk.take().read_bytes < 1.05 * second
         assert first + second + sum(iter(consumer.poll, 0)) == written
-    used = metrics.sample("ottla_memory_used_bytes", part="read_ahead")
+    used = metrics.sample("ottla_memory_used_bytes", pool="read_ahead")
     until("a free budget", lambda: metrics.of(broker)[used] == 0)
 
 

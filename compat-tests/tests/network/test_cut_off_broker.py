@@ -213,7 +213,7 @@ def test_answers_operators_when_it_has_stepped_aside(new_cluster):
     victim = cluster.nodes[1]
     cluster.network.isolate(victim.number)
     until_aside(victim)
-    assert (victim.page("/health/live")[0], gauge(victim, "ottla_broker_aside")) == (200, 1)
+    assert (victim.page("/health/live")[0], gauge(victim, "ottla_broker_self_fenced")) == (200, 1)
     tool = [settings.OTTLA_BIN, "kafka-topics", "--list", "--bootstrap-server", victim.bootstrap]
     assert subprocess.check_output(tool, text=True, timeout=settings.PATIENCE).split() == ["t"]
     # The tools' own client moves on when the broker refuses its records.

@@ -43,12 +43,12 @@ def node(new_broker):
 
 
 def used(broker: Broker) -> float:
-    return metrics.of(broker)[sample("ottla_memory_used_bytes", part="client_state")]
+    return metrics.of(broker)[sample("ottla_memory_used_bytes", pool="client_state")]
 
 
 def share(broker: Broker) -> float:
     """Returns the used share of the memory for the state of clients."""
-    return used(broker) / metrics.of(broker)[sample("ottla_memory_limit_bytes", part="client_state")]
+    return used(broker) / metrics.of(broker)[sample("ottla_memory_limit_bytes", pool="client_state")]
 
 
 def warnings(broker: Broker, state: str, client: str) -> list[str]:

@@ -36,7 +36,7 @@ def page() -> dict[str, str]:
 
 
 def used(broker, part: str) -> float:
-    return metrics.of(broker)[metrics.sample("ottla_memory_used_bytes", part=part)]
+    return metrics.of(broker)[metrics.sample("ottla_memory_used_bytes", pool=part)]
 
 
 def test_shows_the_budget_and_refuses_what_cannot_fit(new_broker):
@@ -44,7 +44,7 @@ def test_shows_the_budget_and_refuses_what_cannot_fit(new_broker):
     assert "The memory budget is 128 MiB (ottla.memory.bytes). Pool limits in MiB: requests 16," in broker.log
     limits = {"requests": 16 * MIB, "compaction": 6 * MIB, "tail_cache": 3 * MIB}
     samples = metrics.of(broker)
-    assert {part: samples[metrics.sample("ottla_memory_limit_bytes", part=part)] for part in limits} == limits
+    assert {part: samples[metrics.sample("ottla_memory_limit_bytes", pool=part)] for part in limits} == limits
     with Connection(broker) as client:
         keys = {"log.cleaner.dedupe.buffer.size": str(6 * MIB), "socket.request.max.bytes": str(8 * MIB)}
         (result,) = client.ask(*requests.describe_configs(4, BROKER, "1", list(keys)))["Results"]

@@ -102,7 +102,7 @@ def test_counts_and_audits_when_a_schema_is_registered(broker, registry, unique)
 
     assert [growth(name) for name in ("subjects", "versions", "changes_total")] == [1, 1, 1]
     assert [growth("responses_total", status=status) for status in ("2xx", "4xx", "5xx")] == [2, 1, 0]
-    assert after[metrics.sample("ottla_memory_used_bytes", part="schemas")] > 0
+    assert after[metrics.sample("ottla_memory_used_bytes", pool="schemas")] > 0
     manual = (settings.CHECKOUT / "docs/metrics.md").read_text()
     assert [name for name, _ in after if "schema_registry" in name and f"`{name}" not in manual] == []
     (line,) = until("the audit line", lambda: [line for line in broker.log.splitlines() if subject in line])

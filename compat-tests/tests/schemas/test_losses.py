@@ -244,7 +244,7 @@ def test_continues_above_an_import_when_metadata_is_damaged(new_broker, tmp_path
     broker.kill()
     for path in [*store.glob("ottla-backup/*/metadata*"), *store.glob("ottla-schema-ids/*")]:
         path.write_bytes(b"damage")
-    lose_and_restore(broker, "--accept-damage")
+    lose_and_restore(broker, "--accept-corruption")
     assert Ids().add(broker, "")[0] > FAR
 
 

@@ -48,7 +48,7 @@ def test_keeps_the_notes_when_a_tool_writes_all_defaults_back(registry, broker):
 
 @pytest.mark.long
 def test_notes_ids_when_brokers_have_only_cluster_action(new_cluster):
-    cluster = new_cluster("1+1", overrides=PROPERTIES | {"ottla.schema.registry.login.listener": "PLAINTEXT"})
+    cluster = new_cluster("1+1", overrides=PROPERTIES | {"ottla.schema.registry.authentication.listener": "PLAINTEXT"})
     (controller,), (broker,) = cluster.controllers, cluster.brokers
     enable(broker)
     cluster.start()

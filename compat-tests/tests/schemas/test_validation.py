@@ -258,7 +258,7 @@ def test_checks_on_a_broker_that_has_no_registry(new_cluster):
     other.configure()
     enable(home)
     cluster.start()
-    api, memory = Api(home), metrics.sample("ottla_memory_used_bytes", part="schemas")
+    api, memory = Api(home), metrics.sample("ottla_memory_used_bytes", pool="schemas")
     api.get("/subjects")
     with Connection(other) as connection:
         for name, config in {"strict": IDS, "lax": IDS | COUNTS, "free": {}}.items():

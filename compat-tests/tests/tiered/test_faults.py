@@ -306,7 +306,7 @@ def test_keeps_an_interrupted_copy_when_it_is_whole(start, new_broker, bucket, p
         live.kill()
     # The drill knows only the copy that the live cluster has not finished.
     drill = new_broker(tiering.QUICK | BACKUPS | s3.properties(proxy.endpoint, prefix))
-    restore(drill, "--drill")
+    restore(drill, "--test")
 
     tiering.until_remote(live.start(), "orders", 30)
     until("a decision", lambda: re.search("interrupted upload of offsets 0 to 9|Deleted the remote segment", live.log))

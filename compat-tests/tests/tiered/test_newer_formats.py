@@ -64,11 +64,11 @@ def test_restore_refuses_when_any_object_is_newer(node, store):
     backups = [f"ottla-backup/*/{part}.*" for part in ("metadata", "offsets-0", "starts-1")]
     others = ["ottla-logs/*/0/*.whole", "ottla-topics/*.json", "ottla-owner/claim-1", "orders-*/0/*.rsm-manifest"]
     # A drill does not wait for the heartbeats.
-    for pattern, *options in [(one, "--drill") for one in backups + others] + [("ottla-owner/heartbeat-1-1",)]:
+    for pattern, *options in [(one, "--test") for one in backups + others] + [("ottla-owner/heartbeat-1-1",)]:
         path = max(tiering.matching(store, pattern))
         intact, refusal = path.read_bytes(), make_newer(store, path)
         before = contents(store)
-        assert refusal in restores.refusal(node, "--accept-damage", *options)
+        assert refusal in restores.refusal(node, "--accept-corruption", *options)
         assert contents(store) == before and not (node.data / "meta.properties").exists()
         path.write_bytes(intact)
 

@@ -205,7 +205,7 @@ def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
     for _ in range(10):
         controller.start().terminate()
     cluster.start()
-    is_held = lambda: metric(broker, "ottla_remote_deletions_held")
+    is_held = lambda: metric(broker, "ottla_remote_deletions_suspended")
     until("a decision", lambda: is_held() or 0 not in tiering.segments(store, "orders"))
     tiering.until_served(broker, "orders")
     tiering.check(broker, "orders", 0, 30)

@@ -57,7 +57,7 @@ def test_allows_only_a_drill_when_the_owner_runs(live, make, store):
     drill = make()
     assert "broker 1 is still running" in refusal(drill) and not drill.data.exists()
     restore(drill, "--dry-run")
-    assert "Cluster ottla-drill-" in restore(drill, "--drill")
+    assert "Cluster ottla-rtest-" in restore(drill, "--test")
     assert claims(store) == ["claim-1"]
 
     # The drill does not even take a bucket that has no owner.
@@ -176,7 +176,7 @@ def test_deletes_nothing_while_a_cloned_disk_runs(live, make, store):
     tiering.until_served(clone.start(), "orders")
     tiering.delete_records(clone, "orders", 30)
     until_warning(clone, "Deleting from the bucket has failed", "clones of this broker's disk")
-    until("held deletions", lambda: metric(live, "ottla_remote_deletions_held"))
+    until("held deletions", lambda: metric(live, "ottla_remote_deletions_suspended"))
     tiering.check(live, "orders", 0, 35)
     clone.kill()
     tiering.delete_records(live, "orders", 10)
@@ -203,7 +203,7 @@ def test_keeps_records_when_an_old_retention_comes_back(make, store):
     raise_retention(broker, store, "orders")
     start_with_old_metadata(broker)
     for _ in range(2):
-        until("held deletions", lambda: metric(broker, "ottla_remote_deletions_held"))
+        until("held deletions", lambda: metric(broker, "ottla_remote_deletions_suspended"))
         tiering.let_tasks_run(broker, "orders")
         tiering.check(broker, "orders", 0, 35)
         broker.terminate()

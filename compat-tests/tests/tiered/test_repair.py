@@ -191,11 +191,11 @@ def test_serves_nothing_when_log_is_lost_and_store_is_down(start, store):
     with tiering.outage(store):
         broker.start()
         until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client"))
-        until_metric(broker, "held_partitions", 1)
+        until_metric(broker, "pending_leaders", 1)
         assert tiering.append(broker, topic, build_batch([b"early"]))["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
         assert tiering.fetch(broker, topic, 20)["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
     check_continues(broker, topic, 0, 30)
-    until_metric(broker, "held_partitions", 0)
+    until_metric(broker, "pending_leaders", 0)
 
 
 @pytest.mark.long

@@ -205,7 +205,7 @@ def test_names_damage_and_needs_consent(node, store):
     problem = refusal(node)
     assert manifest.name in problem and "orders-0 has no segment for offsets 10 to 19" in problem, problem
     assert f"{log.name} has {tiering.SEGMENT_BYTES - 1} bytes" in problem and not node.data.exists()
-    assert restore(node, "--accept-damage").count("DAMAGE") == 3
+    assert restore(node, "--accept-corruption").count("CORRUPT OR MISSING") == 3
     tiering.check(node.start(), "short", 0, 20)
     tiering.delete_records(node, "orders", 20)
     tiering.check(node, "orders", 20, 30)

@@ -108,7 +108,7 @@ def test_heals_and_falls_back_when_backup_is_damaged(node, store):
     until_backed_up(node)
     damage(damaged := generations(store, "metadata")[-1])
     until("a new object", lambda: generations(store, "metadata")[-1] != damaged)
-    assert metric(node, "ottla_backup_damaged_objects_total") == 1 and damaged.name in node.log
+    assert metric(node, "ottla_backup_corrupt_objects_total") == 1 and damaged.name in node.log
     for topic in ("first", "second", "third"):
         rdkafka.create_topic(node.bootstrap, topic)
         until_backed_up(node)
@@ -124,7 +124,7 @@ def test_heals_and_falls_back_when_backup_is_damaged(node, store):
     for file in newest:
         damage(file)
     assert newest[0].name in refusal(node, "--dry-run")
-    assert "first, second\n" in restore(node, "--accept-damage")
+    assert "first, second\n" in restore(node, "--accept-corruption")
     tiering.check(node.start(), "orders", 0, 30)
 
 
@@ -146,7 +146,7 @@ def test_restores_changes_when_the_backup_is_older(node, store):
     until("two markers and a notice", lambda: len(list(store.rglob("*.deleted"))) == 3)
     wipe(node)
 
-    restore(node, "--drill", "--with-deleted")
+    restore(node, "--test", "--with-deleted")
     tiering.check(node.start(), "deleted", 0, 30)
     tiering.check(node, "trimmed", 0, 40)
     wipe(node)

@@ -97,7 +97,7 @@ def test_repeats_only_the_part_that_hangs(configured, proxy):
     with proxy.faulty(Fault.HANG, lambda r: writes_records(r) and part_of(r) == "2" and not hung) as hung:
         tier_two_parts(broker)
     assert Counter(part_of(request) for request in proxy.requests if writes_records(request)) == {"1": 1, "2": 2}
-    assert metric(broker, "ottla_remote_repeated_writes_total") == 1
+    assert metric(broker, "ottla_remote_retried_writes_total") == 1
 
 
 @pytest.mark.long

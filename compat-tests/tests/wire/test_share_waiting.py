@@ -139,7 +139,7 @@ def test_goes_on_when_a_frequent_key_is_blocked(node, group, jobs):
     with group.consumer(jobs) as session:
         work(session, 800, fails=lambda offset: offset % 5)
     assert shown(node, group, jobs, "open_records", "blocked_records", "stalled_partitions") == [1, 3199, 0]
-    assert metrics.of(node)[metrics.sample("ottla_memory_used_bytes", part="queues")] > 100_000
+    assert metrics.of(node)[metrics.sample("ottla_memory_used_bytes", pool="queues")] > 100_000
 
 
 @pytest.mark.long
@@ -148,7 +148,7 @@ def test_delays_large_loads_while_memory_is_exceeded(new_broker):
     broker = metrics.Monitored(new_broker({"ottla.memory.bytes": str(128 << 20)}), None).broker
     group, indexes = ShareGroup(Client(broker), "workers", LONG_WAIT), range(4)
     jobs = group.client.create("jobs", len(indexes))
-    used = lambda: metrics.of(broker)[metrics.sample("ottla_memory_used_bytes", part="queues")]
+    used = lambda: metrics.of(broker)[metrics.sample("ottla_memory_used_bytes", pool="queues")]
     with group.consumer(jobs, indexes=indexes) as session:
         for index in indexes:
             for _ in range(16):

@@ -106,7 +106,7 @@ def test_reads_no_idle_partition_of_a_session(new_broker, partitions):
 @pytest.mark.only("ottla", reason="Kafka limits only the number of sessions")
 def test_refuses_sessions_beyond_the_memory_budget(new_broker):
     broker = new_broker({"ottla.memory.bytes": str(64 * MIB), "ottla.http.address": f"127.0.0.1:{free_port()}"}).start()
-    memory = lambda kind: metrics.of(broker)[metrics.sample(f"ottla_memory_{kind}_bytes", part="fetch_sessions")]
+    memory = lambda kind: metrics.of(broker)[metrics.sample(f"ottla_memory_{kind}_bytes", pool="fetch_sessions")]
     name = create_topic(broker.bootstrap, "narrow")
     with Connection(broker, client_id="greedy") as connection:
         # Unknown partitions take as much memory as others.

@@ -14,9 +14,9 @@ fields! {
         address: Option<String> = "ottla.console.address";
         host_names: Vec<String> = "ottla.console.host.names";
         has_tls: bool = "ottla.console.ssl.enable";
-        /// `ottla.console.login.listener`.
+        /// `ottla.console.authentication.listener`.
         login_listener: Option<String> = {
-            from.layers.text("ottla.console.login.listener").filter(|name| !name.is_empty())
+            from.layers.text("ottla.console.authentication.listener").filter(|name| !name.is_empty())
         };
         /// `ottla.console.path.prefix`: empty, or a path without a trailing slash.
         path_prefix: String = { path_prefix(from) };

@@ -133,7 +133,8 @@ impl Jvm {
     /// would check the provider's certificate for revocation, which Ottla cannot do.
     pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), Rule> {
         if self.checks_revocation && url.to_lowercase().starts_with("https:") {
-            let problem = format!("{place}: Ottla cannot obey -D{CHECK_REVOCATION} for identity providers");
+            let problem =
+                format!("{place}: Ottla does not support -D{CHECK_REVOCATION} for identity providers");
             return Err(Rule::new(
                 key,
                 problem,

@@ -8,8 +8,8 @@ fields! {
         /// Host and port. `None` if this node has no registry. Only brokers have one.
         address: Option<String> = { address(from) };
         has_tls: bool = "ottla.schema.registry.ssl.enable";
-        /// `ottla.schema.registry.login.listener`.
-        login_listener: Option<String> = { text(from, "ottla.schema.registry.login.listener") };
+        /// `ottla.schema.registry.authentication.listener`.
+        login_listener: Option<String> = { text(from, "ottla.schema.registry.authentication.listener") };
     }
 }
 

@@ -11,11 +11,11 @@ const SEARCH_ROWS = 50;
 const byId = (id, page = document) => page.getElementById(id);
 const sleep = (ms) => new Promise((wake) => setTimeout(wake, ms));
 
-// Returns the document at a URL, or null after an error. Then a notice says that the page is old.
+// Returns the document at a URL, or null after an error. Then a notice says that the page is out of date.
 async function load(url, options) {
   try {
     const response = await fetch(url, options);
-    // The login has ended.
+    // The session has expired.
     if (response.redirected) {
       location.reload();
       return null;
@@ -44,7 +44,7 @@ async function keepLive(live, pause) {
   let isPaused = false;
   pause.hidden = false;
   pause.onclick = () => (pause.textContent = (isPaused = !isPaused) ? "Resume updates" : "Pause updates");
-  // An update would take away the user's selection, or the keyboard's place.
+  // An update would discard the user's selection or the keyboard focus.
   const isInUse = () => isPaused || document.hidden || live.querySelector(":focus-visible") || !getSelection().isCollapsed;
   for (;;) {
     await sleep(live.querySelector(".job") ? FAST : SLOW);
@@ -53,7 +53,7 @@ async function keepLive(live, pause) {
   }
 }
 
-// Renews the effects and the command of a change while the user types.
+// Refreshes the effects and the command of a change while the user types.
 function keepPreview(form) {
   let latest = 0;
   form.addEventListener("input", async ({ target }) => {
@@ -77,7 +77,7 @@ function addRows(page, where) {
   return rows.length;
 }
 
-// Asks for the steps of a search until it has a page of matches, or the user stops it.
+// Requests the steps of a search until it has a page of matches, or the user stops it.
 async function search(found) {
   const stop = Object.assign(document.createElement("button"), { textContent: "Stop" });
   let isStopped = false;

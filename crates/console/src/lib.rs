@@ -185,7 +185,10 @@ fn report_logins(parts: &ConsoleParts, local: SocketAddr) {
         // Not a warning, because the console is on by default and the operator may not intend to use it.
         (Err(why), None) => info!("No user can log in to the console. {why}"),
         (Ok([Entrance::Open]), Some(name)) => {
-            warn!("The console needs no login, because ottla.console.login.listener={name} requires none");
+            warn!(
+                "The console needs no login, because ottla.console.authentication.listener={name} \
+                 requires none"
+            );
         }
         (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");

@@ -102,7 +102,7 @@ impl BudgetMetrics {
 impl Source for BudgetMetrics {
     fn write(&self, text: &mut Text) {
         let budget = self.configs.borrow().memory.clone();
-        let label = |part: MemoryPart| Labels::new(&[("part", &part.name())]);
+        let label = |part: MemoryPart| Labels::new(&[("pool", &part.name())]);
         text.gauge("ottla_memory_budget_bytes", "Memory budget of the process").value(budget.total.bytes);
         let mut parts: Vec<_> = budget.parts().collect();
         // A broker without a schema registry has no pool for schemas, but still caches them while it

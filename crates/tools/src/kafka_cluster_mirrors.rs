@@ -49,7 +49,7 @@ static SYNTAX: Syntax = Syntax {
         flag("skip", "With --recover: continues without the records that the source has removed."),
         flag("start", "Turns existing --topics into read-only mirror topics, as for a failback."),
         flag("stop", "Cuts over: makes the topics writable at once, even if the source is down."),
-        value("timeout", "SECONDS", "With --stop: gives up after this time. The default is 300."),
+        value("timeout", "SECONDS", "With --stop: fails after this time. The default is 300."),
         value("topics", "PATTERN,...", "Only these topics."),
         flag("truncate", "With --recover: moves the records that the source lacks into files."),
         flag("watch", "With --describe: first shows the progress until the mirror has caught up."),

@@ -13,14 +13,14 @@ image:
 # The number of brokers. Before a lower number takes effect, a hook moves all replicas off the leaving brokers.
 replicas: 3
 
-# Copies of each partition, for internal topics and as the default for others. From 3 on, min.insync.replicas is 2.
+# Replicas of each partition, for internal topics and as the default for others. From 3 on, min.insync.replicas is 2.
 # A later change affects neither existing topics nor min.insync.replicas (docs/kubernetes.md).
 replicationFactor: 3
 
 # Fixed. The default depends only on the names of the namespace and the release.
 clusterId: ""
 
-# Keys of server.properties, for all nodes. Example: {num.partitions: 6}
+# Settings of server.properties, for all nodes. Example: {num.partitions: 6}
 config: {}
 
 # The memory limit is a broker's memory budget (docs/sizing.md). If you lower it, lower the request, too.
@@ -38,7 +38,7 @@ controllers:
   count: 3
   # Fixed. If false, the first brokers are also the controllers.
   separate: false
-  # The remaining keys apply only to separate controllers.
+  # The remaining values apply only to separate controllers.
   resources:
     requests: {cpu: 100m, memory: 512Mi}
     limits: {memory: 512Mi}
@@ -78,15 +78,15 @@ tls:
 
 # Both Secrets together turn SASL on for all listeners. On or off is fixed. Each key is a user, and its value the password.
 sasl:
-  # Clients, who log in with SCRAM-SHA-512. Each installation and upgrade stores these passwords in the cluster.
+  # Clients, which authenticate with SCRAM-SHA-512. Each installation and upgrade stores these passwords in the cluster.
   usersSecretName: ""
-  # Users whom the nodes accept from each other, with PLAIN. One is enough, except during a change of the password.
+  # Users with which the nodes authenticate to each other, using PLAIN. One is enough, except during a change of the password.
   nodesSecretName: ""
-  # The key of that Secret with which the nodes log in.
+  # The key of that Secret with which the nodes authenticate.
   nodeUser: node
 
 acls:
-  # Denies all that no ACL allows. Needs SASL.
+  # Denies everything that no ACL allows. Needs SASL.
   enabled: false
   # Names of users who may do everything. The nodes always may.
   superUsers: []
@@ -103,12 +103,12 @@ networkPolicy:
 console:
   # Adds a Service for the console. Without SASL, each visitor may do everything. `kubectl port-forward` needs no Service.
   service: false
-  # Further names under which browsers reach the console, such as that of your Ingress.
+  # Additional host names under which browsers reach the console, such as that of your Ingress.
   hostNames: []
 
 schemaRegistry:
   # Each broker serves the schema registry (docs/schemas.md), at port 8081 of the Service for clients.
-  # It has the TLS, the logins and the ACLs of Kafka's clients, and networkPolicy.clients applies to it.
+  # It uses the same TLS, authentication and ACLs as Kafka clients, and networkPolicy.clients applies to it.
   enabled: false
 
 tiering:
@@ -126,7 +126,7 @@ monitoring:
   # Labels by which your Prometheus and Grafana select these objects.
   labels: {}
 
-# Further environment variables of the nodes, as in `env` of a container.
+# Additional environment variables of the nodes, as in `env` of a container.
 env: []
 # These two also apply to the pods of hooks, so that they can turn off the sidecar of a service mesh.
 podAnnotations: {}

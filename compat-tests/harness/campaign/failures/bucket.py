@@ -341,13 +341,13 @@ def _remote(scene: Scene, *arguments: str) -> None:
 
 
 def _drill(scene: Scene) -> None:
-    """The operator first forgets --drill. The drill then serves all records, and deletes its topics."""
+    """The operator first forgets --test. The drill then serves all records, and deletes its topics."""
     archive, history = _archive(scene), scene.site.history
     with _second_cluster(scene) as (second, proxy), closing(Client(second)) as client:
         [node] = second.brokers
         refused = node.storage("restore", "-c", str(node.config))
         assert refused.returncode == 1 and "is still running" in refused.stderr, refused
-        _restore_node(node, "--drill")
+        _restore_node(node, "--test")
         second.boot()
         promised = {partition: history.archived[partition] for partition in archive.partitions}
         seen = History(archived=promised, released=history.released)

@@ -210,7 +210,7 @@ class Corrupter(Extension):
             self.cluster.until(f"no corrupted replica on {node}", lambda: not self._corrupted_replicas(node))
 
     def _corrupted_replicas(self, node: Node) -> float:
-        return metrics.parse(self.cluster.page(node, "/metrics")[1])[metrics.sample("ottla_replicas_damaged")]
+        return metrics.parse(self.cluster.page(node, "/metrics")[1])[metrics.sample("ottla_replicas_corrupt")]
 
     def _elect_preferred(self) -> None:
         """Lets the victim lead again, as the leader balancing does after five minutes."""

@@ -30,12 +30,12 @@ keys! { OTTLA: Broker;
     done "ottla.console.address": String = "127.0.0.1:9405", Any, Medium, ReadOnly;
         "Console: host and port. Without authentication or ACLs, anyone who can reach this address has full \
          access."
+    done "ottla.console.authentication.listener": String = "", Any, Low, ReadOnly;
+        "Console: the listener whose credentials it accepts. If that listener requires no authentication, \
+         neither does the console. Empty means the client listeners."
     done "ottla.console.host.names": List = "", Any, Low, ReadOnly;
         "Console: additional host names that browsers may use to reach it. IP addresses, localhost and this \
          node's advertised hosts always work."
-    done "ottla.console.login.listener": String = "", Any, Low, ReadOnly;
-        "Console: the listener whose credentials it accepts. If that listener requires no authentication, \
-         neither does the console. Empty means the client listeners."
     done "ottla.console.mode": String = "on", OneOf(&["on", "read-only", "off"]), Medium, ReadOnly;
         "Console: on, read-only, or off."
     done "ottla.console.path.prefix": String = "", Any, Low, ReadOnly;
@@ -99,7 +99,7 @@ keys! { OTTLA: Broker;
     done "ottla.schema.registry.address": String = "", Any, High, ReadOnly;
         "Enables the broker's schema registry on this host and port, such as 0.0.0.0:8081. Clients can then \
          no longer write to _schemas."
-    done "ottla.schema.registry.login.listener": String = "", Any, Low, ReadOnly;
+    done "ottla.schema.registry.authentication.listener": String = "", Any, Low, ReadOnly;
         "Schema registry: the listener whose credentials it accepts. If that listener requires no \
          authentication, neither does the registry. Empty means the client listeners."
     done "ottla.schema.registry.ssl.enable": Boolean = "false", Any, Medium, ReadOnly;

@@ -140,7 +140,7 @@ pub fn start(
     let retry = Backoff::from_millis(first_ms, MAX_RETRY_MS.max(first_ms));
     let runner = Runner { observer, store, publish, connections, retry, leader, version, logged, followed };
     let runtime = tokio::runtime::Handle::current();
-    let thread = Thread::start("metadata-feed", move || {
+    let thread = Thread::start("metadata-fetch", move || {
         if let Err(problem) = runtime.block_on(runner.run(stopping)) {
             error!("The metadata fetcher has stopped: {problem:#}");
             fault.send_replace(Some(format!("{problem:#}")));

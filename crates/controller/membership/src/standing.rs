@@ -46,7 +46,7 @@ pub struct StandingParts {
 
 /// Starts tracking this broker's connectivity. The task sleeps until the cluster has a second broker.
 pub fn start(parts: StandingParts) -> Task {
-    Task::start("standing", async move {
+    Task::start("connectivity", async move {
         parts.image.watch().until(|image| image.brokers.len() > 1).await;
         let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
         let connections = Connections::new(options, 0);

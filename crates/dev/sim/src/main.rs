@@ -17,29 +17,29 @@ Runs simulated clusters, one per seed. Checks at every step that no record is lo
 
 Usage: cargo run --profile sim -p ottla-sim -- [OPTIONS]
 
-  --seeds A..B    run these seeds, without B (default: 0..200)
-  --for TIME      run fresh seeds for so long, such as 90s, 20m or 1h; every tenth has --mirrors
-  --mirrors       run two clusters that mirror each other, with one switch for each 2000 steps
+  --seeds A..B    run the seeds from A up to but not including B (default: 0..200)
+  --for TIME      run new seeds for this long, such as 90s, 20m or 1h; every tenth one uses --mirrors
+  --mirrors       run two clusters that mirror each other, with one cutover per 2000 steps
   --seed N        run this seed
-  --with A,B      run only the seeds that draw these features and faults, as a failure names them
+  --with A,B      run only the seeds that enable these features and faults, named as in a failure report
   --steps N       number of events during which faults happen (default: 6000)
   --threads N     number of seeds to run at a time (default: number of processors)
   --trace [N]     after a failure, print the last N events (default: 200)
-  --fault NAME    plant a fault, to see that a check finds it; NAME `list` prints all names
-  --control NAME  make the same runs as --fault, but without the fault
+  --fault NAME    inject a bug to verify that a check detects it; `--fault list` prints all names
+  --control NAME  do the same runs as --fault, but without injecting the bug
   --keep-going    run all seeds, even after one has failed
   -h, --help      print this text
 
 Exit code: 0 if all seeds pass, 1 if one fails, 2 if the arguments are invalid.";
 
-/// With `--for`, one of so many seeds has two clusters.
+/// With `--for`, every seed that is a multiple of this number runs two clusters that mirror each other.
 const MIRRORS_EVERY: u64 = 10;
 
 struct Arguments {
     seeds: Range<u64>,
-    /// No seed starts after this time.
+    /// How long to keep starting new seeds.
     duration: Duration,
-    /// Seeds are skipped unless they draw all of these.
+    /// Names of options in `variant.rs`. A seed is skipped unless it enables all of them.
     wanted: Vec<String>,
     options: Options,
     threads: usize,
@@ -103,7 +103,8 @@ fn parse() -> Result<Asked, lexopt::Error> {
             }
             Long("for") => {
                 arguments.duration = duration(&parser.value()?.string()?)?;
-                // A seed takes more than a microsecond, so a later run repeats none of these.
+                // Each second of the clock gets a range of a million seeds. Running a seed takes more than a
+                // microsecond, so a later invocation never repeats one.
                 let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
                 arguments.seeds = now.as_secs() * 1_000_000..u64::MAX;
             }
@@ -125,7 +126,7 @@ fn parse() -> Result<Asked, lexopt::Error> {
                     return Ok(Asked::ListFaults);
                 }
                 let fault = PlantedFault::by_name(&name)
-                    .ok_or(format!("no fault is named {name}; --fault list prints all names"))?;
+                    .ok_or(format!("unknown bug {name}; --fault list prints all names"))?;
                 arguments.options.fault = Some(fault);
             }
             Long("mirrors") => arguments.options.mirrors = true,
@@ -135,7 +136,7 @@ fn parse() -> Result<Asked, lexopt::Error> {
         }
     }
     if !arguments.seeds.clone().take(1_000_000).any(|seed| arguments.wants(seed)) {
-        return Err("no seed draws all names of --with; src/variant.rs lists the names".into());
+        return Err("no seed enables all options of --with; src/variant.rs lists their names".into());
     }
     Ok(Asked::Run(arguments))
 }
@@ -182,7 +183,7 @@ impl Sums {
 }
 
 fn run_seeds(arguments: &Arguments) -> ExitCode {
-    // Prints nothing at a panic, because the panic is reported as the failure of its seed.
+    // Silence the panic hook, because a panic is caught and reported as the failure of its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let next = AtomicU64::new(arguments.seeds.start);
     let failed = AtomicUsize::new(0);
@@ -213,7 +214,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
                     let finished = sums.finished.fetch_add(1, Ordering::Relaxed) + 1;
                     if shows {
                         eprint!("\r{finished} seeds, {} failed ", failed.load(Ordering::Relaxed));
-                        // Progress output may fail.
+                        // A failure to show the progress does not matter.
                         let _ = std::io::stderr().flush();
                     }
                 }
@@ -227,7 +228,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     println!(
         "{} seeds from {} in {:.1} s, {failed} failed: {} events, {} s of virtual time, {} records and {} \
          transactions committed, {} recovery elections, {} repairs, {} partitions with allowed losses, \
-         {} switches of mirrors",
+         {} mirror cutovers",
         sums.finished.into_inner(),
         arguments.seeds.start,
         started.elapsed().as_secs_f64(),

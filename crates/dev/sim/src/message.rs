@@ -1,4 +1,4 @@
-//! Network messages. A response repeats the id of its request.
+//! The messages on the simulated network. A response carries the id of its request.
 
 use std::{ops::Range, sync::Arc};
 
@@ -34,7 +34,7 @@ pub(crate) struct FetchPartition {
     pub(crate) position: FetchPosition,
     /// Log start of the follower; -1 for consumers.
     pub(crate) log_start: Offset,
-    /// True if a damaged replica asks.
+    /// True if the fetch comes from a replica that is repairing a corrupt batch.
     pub(crate) repairs: bool,
 }
 
@@ -81,7 +81,7 @@ pub(crate) enum Message {
         id: u64,
         command: Box<Command>,
     },
-    /// `Err` has the active controller, if it is known.
+    /// The response to a `Command`. `Err` contains the active controller, if it is known.
     Answer {
         id: u64,
         answer: Result<Box<Answer>, Option<NodeId>>,
@@ -106,9 +106,9 @@ pub(crate) enum Message {
     },
     /// From a controller to the broker of the same process.
     Committed(Arc<Image>),
-    /// With the id of the sender's directory.
+    /// A Raft message, with the directory id of the sender.
     Raft(Uuid, Arc<crate::quorum::RaftMessage>),
-    /// Announces a controller to another one, with the id of its directory.
+    /// Announces a controller and its directory id to another controller.
     Announce(Uuid),
     /// The raft member `name` received a snapshot.
     SnapshotArrived {
@@ -138,7 +138,7 @@ pub(crate) enum Message {
         broker_epoch: i64,
         request: SessionRequest,
     },
-    /// `Ok` has the id of the session.
+    /// The response to `Replicate`. `Ok` contains the id of the fetch session.
     Replicated {
         id: u64,
         session: Result<i32, ErrorCode>,
@@ -177,7 +177,8 @@ pub(crate) enum Message {
         id: u64,
         result: Result<Offset, ErrorCode>,
     },
-    /// A Produce or TxnOffsetCommit of a transaction. If `adds` is false, the client has added the partition.
+    /// A Produce or TxnOffsetCommit within a transaction. If `adds` is true, the broker must add the
+    /// partition to the transaction; otherwise the client has already done so.
     Write {
         id: u64,
         producer: Producer,
@@ -194,7 +195,7 @@ pub(crate) enum Message {
         id: u64,
         answer: Result<Box<transactions::Answer>, ErrorCode>,
     },
-    /// Markers, each with the epoch of its coordinator.
+    /// WriteTxnMarkers. Each marker comes with the epoch of its coordinator.
     WriteMarkers {
         id: u64,
         markers: Vec<(LeaderEpoch, Unwritten<ShardId>)>,
@@ -247,7 +248,8 @@ pub(crate) enum Message {
         id: u64,
         described: Described,
     },
-    /// AlterReplicaLogDirs. The balancer sees the result in its next survey.
+    /// AlterReplicaLogDirs. There is no response, because the balancer sees the result in its next cluster
+    /// snapshot.
     MoveToDir {
         name: TopicPartition,
         dir: usize,
@@ -298,8 +300,8 @@ impl Message {
         )
     }
 
-    /// True for messages that need no connection. They may arrive out of order, and the sender does not
-    /// notice their loss.
+    /// True for messages that are sent like datagrams, without a connection. They may arrive out of order,
+    /// and the sender does not notice their loss.
     pub(crate) fn is_loose(&self) -> bool {
         matches!(self, Self::Raft(..) | Self::Announce(..) | Self::BrokerGone | Self::SnapshotArrived { .. })
     }
@@ -317,7 +319,7 @@ impl Message {
 
     /// True if the receiver would apply a late request to the next transaction.
     ///
-    /// This can happen before `transaction.version` 2, because transactions have no epochs of their own
+    /// This can happen below `transaction.version` 2, where consecutive transactions share a producer epoch
     /// (KIP-890, KIP-1228).
     pub(crate) fn is_ambiguous_when_late(&self) -> bool {
         match self {
@@ -333,7 +335,7 @@ impl Message {
         }
     }
 
-    /// Returns the id of a request that joins, leaves or stays in a group.
+    /// Returns the request id if this is a request to join or leave a group, or to stay in it.
     pub(crate) fn membership_request(&self) -> Option<u64> {
         match self {
             Self::Group { id, command, .. } if !matches!(**command, groups::Command::Offsets(_)) => Some(*id),
@@ -442,7 +444,7 @@ impl Message {
     }
 }
 
-/// Returns a partition in a few characters: the start of the topic's id, and the partition number.
+/// Abbreviates a partition for the trace, as the first characters of the topic id and the partition number.
 pub(crate) fn short(tp: TopicPartitionId) -> String {
     let id = tp.topic.to_string();
     format!("{}-{}", &id[..4.min(id.len())], tp.partition)

@@ -1,4 +1,4 @@
-//! Names, messages and events of runs with two clusters.
+//! Constants, messages and events for runs in which two clusters mirror each other.
 
 use bytes::Bytes;
 use ottla_codec::messages::OttlaAlterMirrorRequest;
@@ -19,7 +19,8 @@ use crate::{
 pub(crate) const MIRROR: &str = "other";
 /// The mirrored topics, with their numbers of partitions.
 pub(crate) const TOPICS: [(&str, i32); 2] = [(INPUT, 2), (OUTPUT, 1)];
-/// Address of `kafka-cluster-mirrors`. A broker of the other cluster has this address plus its id.
+/// The address of the `kafka-cluster-mirrors` tool. A broker of the other cluster is addressed by this number
+/// plus its id.
 pub(crate) const OUTSIDE: Addr = 10_000;
 
 /// A request that only mirrors and their tool send.
@@ -41,29 +42,29 @@ pub(crate) enum Reply {
     Offsets(Offset, Offset),
 }
 
-/// A leader's change of its log.
+/// A change that a leader makes to its log, as reported to the oracle.
 #[derive(Clone, Debug)]
 pub(crate) enum MirrorEvent {
-    /// The batch at this offset comes from the source.
+    /// The batch at this offset was fetched from the source cluster.
     Copied(Offset),
     /// A client or a coordinator of this cluster has appended a batch.
     Written { is_marker: bool },
-    /// The mirror removes these records and gaps.
+    /// The mirror truncates these records and gaps from the log.
     Cuts(Vec<(Offset, Entry)>),
 }
 
-/// Numbers of checked events in a run with two clusters.
+/// How often each kind of checked event occurred in a run with two clusters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MirrorCounts {
-    /// Copied batches.
+    /// Mirrored batches.
     pub batches: usize,
-    /// Planned switches.
+    /// Planned cutovers.
     pub planned: usize,
-    /// Emergency switches.
+    /// Emergency cutovers.
     pub emergencies: usize,
-    /// Truncations with consent.
+    /// Truncations that the operator approved.
     pub cuts: usize,
-    /// Committed offsets that were compared after a planned switch.
+    /// Committed offsets that were compared after a planned cutover.
     pub offsets: usize,
 }
 
@@ -81,7 +82,7 @@ pub(crate) fn alteration(change: Change) -> Box<Command> {
     Box::new(Command::AlterMirror(OttlaAlterMirrorRequest::default().with_json(json.into())))
 }
 
-/// Adds the answers to a query to `status`. A missing one becomes a note.
+/// Merges the brokers' responses to a query into `status`. A missing response is recorded as an error note.
 pub(crate) fn merged(mut status: Status, answers: Vec<Message>) -> Status {
     for answer in answers {
         match answer {
@@ -92,7 +93,7 @@ pub(crate) fn merged(mut status: Status, answers: Vec<Message>) -> Status {
     status
 }
 
-/// Requests that run at the same time, each with its id, its receiver and its response.
+/// A set of concurrent requests, each with its id, its destination and its response once that has arrived.
 #[derive(Default)]
 pub(crate) struct Awaited(Vec<(u64, Addr, Option<Message>)>);
 
@@ -101,7 +102,8 @@ impl Awaited {
         self.0.push((id, to, None));
     }
 
-    /// Keeps a message that ends a request. True if the message is a response to one.
+    /// Stores `message` if it completes a request, either as its response or as a disconnect. Returns true
+    /// only for a response.
     pub(crate) fn offer(&mut self, from: Addr, message: &Message) -> bool {
         let answered = match message {
             Message::Answer { id, .. }
@@ -120,12 +122,12 @@ impl Awaited {
         })
     }
 
-    /// True if there are requests, and all have ended.
+    /// True if there is at least one request, and all requests have completed.
     pub(crate) fn is_complete(&self) -> bool {
         !self.0.is_empty() && self.0.iter().all(|(.., response)| response.is_some())
     }
 
-    /// Ends all requests. [`Message::Disconnected`] stands for a missing response.
+    /// Removes all requests and returns their responses, with [`Message::Disconnected`] for a missing one.
     pub(crate) fn take(&mut self) -> Vec<Message> {
         self.0.drain(..).map(|(.., response)| response.unwrap_or(Message::Disconnected)).collect()
     }

@@ -1,5 +1,8 @@
-//! Faults of the environment, drawn from the seed. Each run has its own mix: some have mostly crashes, others
-//! mostly network faults.
+//! Fault injection: crashes, pauses, network partitions and disk failures, all derived from the seed.
+//!
+//! Each run draws its own weights for the kinds of faults, so that some runs have mostly crashes and others
+//! mostly network faults. Situations that random faults rarely produce are scripted at the beginning of a
+//! run, before the random faults begin.
 
 mod brokers;
 mod cleaners;
@@ -22,7 +25,7 @@ pub(crate) use majority::admit_change;
 use majority::is_dispensable;
 pub(crate) use rot::{has_damage, is_repairable};
 
-/// Relative probability of each kind of fault.
+/// The state of the fault injector, including the relative probability of each kind of fault.
 #[derive(Debug)]
 pub(crate) struct Nemesis {
     kill: u64,
@@ -34,20 +37,21 @@ pub(crate) struct Nemesis {
     /// Typical time between two faults, in milliseconds.
     every_ms: i64,
     replacement: Replacement,
-    /// Controllers that may be among fewer than three voters. They keep their disks.
+    /// Controllers that may be part of a quorum of fewer than three voters, and therefore must not lose their
+    /// disks.
     needed: Vec<NodeId>,
-    /// Brokers whose cordon was requested.
+    /// Brokers for which a cordon was requested.
     cordoned: Vec<NodeId>,
-    /// A broker that joins gets the id after this one.
+    /// The id of the broker that joined last. The next one gets this id plus one.
     last_joined: NodeId,
     pub(crate) is_over: bool,
 }
 
-/// Progress of the replacement of a disk.
+/// The phase of a disk replacement, which can take two steps (see `replace_disk`).
 #[derive(Clone, Copy, Debug)]
 enum Replacement {
     Due,
-    /// This voter is cut off, so that it lags.
+    /// This voter has been isolated, so that it falls behind.
     Lagging(NodeId),
 }
 
@@ -78,7 +82,8 @@ impl Nemesis {
     }
 }
 
-/// Begins a run with a situation that random faults rarely cause. Each one needs a healthy cluster.
+/// Begins a run with a scripted scenario that random faults rarely produce, and then enables the random
+/// faults. The scenario comes first because it needs a healthy cluster.
 pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
     let variant = world.variant;
     if variant.balances && variant.two_dirs && world.rng.permille(500) {
@@ -94,7 +99,7 @@ pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Causes one fault, or ends the network cuts.
+/// Injects one random fault or heals all network partitions, and schedules the next call.
 pub(crate) fn cause_fault(world: &mut World) {
     if world.nemesis.is_over {
         return;
@@ -179,7 +184,7 @@ pub(crate) fn cause_fault(world: &mut World) {
     }
 }
 
-/// Takes one log dir of a broker offline until the broker's next start.
+/// Takes one log directory of a broker offline until the broker restarts.
 fn fail_dir(world: &mut World, node: NodeId) {
     let Some(hit) = world.nodes.get_mut(&node).filter(|it| it.broker.is_some()) else { return };
     let dir = *hit.disk.failed_dir.get_or_insert(world.rng.index(2));
@@ -199,7 +204,7 @@ fn crash(world: &mut World, node: NodeId, how: End) {
     world.restart_after(rest.unsigned_abs() * 1000, node);
 }
 
-/// Lets a node that is not running lose files, in the runs that have this fault.
+/// Removes some files from the disk of a stopped node, in runs that have the option `loses_files`.
 pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
     if !world.variant.loses_files || world.nemesis.is_over {
         return;
@@ -212,10 +217,12 @@ pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
     world.oracle.hit(node, hit, Cause::LostFiles);
 }
 
-/// Gives a node an empty disk. Controllers take turns, because no quorum survives the loss of its majority.
+/// Replaces a node's disk with an empty one. Only one controller at a time is affected, because no quorum
+/// survives the loss of its majority.
 ///
-/// The worst moment for a voter comes if another one lags, and the third is then out of reach. So the first
-/// call for a voter only cuts that voter off. The next fault replaces the disk of another voter.
+/// The worst moment for a voter to lose its disk is when a second voter lags and the third then becomes
+/// unreachable. To produce that situation, the first call for a voter usually just isolates it, so that it
+/// falls behind. The next call replaces the disk of another voter, and isolates the third instead.
 fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     let mut voters = world.known.controllers.clone();
     let replaced = match world.nemesis.replacement {
@@ -244,7 +251,7 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     world.trace_line(replaced, "gets an empty disk");
 }
 
-/// Cuts a node off from all other nodes, in both directions.
+/// Isolates a node from all other nodes, in both directions.
 fn isolate(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     for other in nodes {
         world.network.cut(node, *other);
@@ -261,7 +268,7 @@ fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     let others: Vec<Addr> = nodes.iter().copied().filter(|other| *other != node).collect();
     match world.rng.below(4) {
         0 => isolate(world, node, nodes),
-        // Cut off in one direction.
+        // Isolate the node in one direction only.
         1 => {
             let out = world.rng.permille(500);
             for other in others {
@@ -272,7 +279,7 @@ fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
                 if out { "is not heard by the other nodes" } else { "does not hear the other nodes" },
             );
         }
-        // Cut off from one other node.
+        // Separate the node from one other node.
         2 => {
             if let Some(other) = world.rng.pick(&others) {
                 world.network.cut(node, other);
@@ -280,7 +287,7 @@ fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
                 world.trace_line(node, &format!("is cut off from {other}"));
             }
         }
-        // The nodes are split into two groups.
+        // Split the nodes into two groups.
         _ => {
             let mut half: Vec<NodeId> = nodes.to_vec();
             half.retain(|_| world.rng.permille(500));

@@ -1,9 +1,9 @@
-//! The network. It loses and delays messages, and can be cut in both directions or in one.
+//! The simulated network, which loses and delays messages and can be partitioned in one or both directions.
 //!
-//! Requests and responses use connections, as with TCP. They arrive in order. When one is lost, all later
-//! ones are lost too, until the side that opened the connection notices. Messages sent before the break may
-//! still arrive after their retries. This causes duplicates and reordering. Raft's messages use no
-//! connection, so they are also reordered and duplicated one by one.
+//! Requests and responses travel over connections and arrive in order, as with TCP. When one is lost, all
+//! later ones on that connection are lost too, until the side that opened it notices the break. Messages that
+//! were sent before the break may still arrive after their retries, which causes duplicates and reordering.
+//! Raft messages do not use connections, so each of them can be reordered and duplicated individually.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,16 @@ use crate::{env::Addr, rng::Rng};
 pub(crate) struct Network {
     /// Pairs of sender and receiver between which all messages are lost.
     cut: BTreeSet<(Addr, Addr)>,
-    /// Pairs of brokers whose first cannot fetch from the second, nor probe it.
+    /// Pairs of brokers in which the first can neither fetch from the second nor probe it.
     pub(crate) closed_ports: BTreeSet<(Addr, Addr)>,
-    /// Lost messages in a thousand.
+    /// The number of messages per thousand that are lost.
     pub(crate) loss: u64,
     pub(crate) duplicates: u64,
-    /// Messages in a thousand that take much longer than usual.
+    /// The number of messages per thousand that take much longer than usual.
     pub(crate) stragglers: u64,
-    /// Usual delay in microseconds, shortest and longest.
+    /// The minimum and maximum of the usual delay, in microseconds.
     pub(crate) delay: (i64, i64),
-    /// By the side that opened the connection, and the other side.
+    /// Keyed by the address that opened the connection and the address of its peer.
     connections: BTreeMap<(Addr, Addr), Connection>,
     /// Number of delivered batches, by [`Turn::connection`].
     delivered: BTreeMap<u64, u64>,
@@ -31,15 +31,15 @@ pub(crate) struct Network {
 #[derive(Clone, Copy, Debug, Default)]
 struct Connection {
     broken_until: u64,
-    /// Arrival of the last request and of the last response.
+    /// The arrival times of the latest request and of the latest response.
     last: [u64; 2],
 }
 
-/// The place of a batch on its connection. Leaders rely on a connection to skip no batch.
+/// The position of a produced batch on its connection. Leaders rely on a connection never skipping a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Turn {
     pub(crate) connection: u64,
-    /// Number of earlier batches.
+    /// The number of earlier batches on the connection.
     pub(crate) number: u64,
 }
 
@@ -49,7 +49,7 @@ impl Turn {
     }
 }
 
-/// The fate of a message on a connection.
+/// What happens to a message that is sent over a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passage {
     /// The message arrives at this time.
@@ -62,7 +62,7 @@ pub(crate) enum Passage {
 }
 
 impl Network {
-    /// True if neither direction between two nodes is cut.
+    /// True if two nodes can reach each other in both directions.
     pub(crate) fn joins(&self, one: Addr, other: Addr) -> bool {
         !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
     }
@@ -109,7 +109,8 @@ impl Network {
         Passage::Arrives(*last)
     }
 
-    /// Closes all connections of a process that has ended. Returns who notices this, and when.
+    /// Closes all connections of a process that has exited. Returns the peers that notice this, each with the
+    /// time at which it does.
     pub(crate) fn hang_up(&mut self, rng: &mut Rng, now: u64, gone: Addr) -> Vec<(Addr, u64)> {
         let mut reported = Vec::new();
         for ((from, to), connection) in &mut self.connections {
@@ -134,7 +135,8 @@ impl Network {
         Some(now + 500)
     }
 
-    /// Counts a batch as delivered. False if a pause or a refusal has held back an earlier one.
+    /// Counts a batch as delivered if it is the next one on its connection. Returns false if an earlier batch
+    /// is still missing because of a pause or a refused connection.
     pub(crate) fn take_turn(&mut self, turn: Turn) -> bool {
         let delivered = self.delivered.entry(turn.connection).or_default();
         let is_next = *delivered == turn.number;
@@ -148,7 +150,7 @@ impl Network {
         }
     }
 
-    /// Ends all cuts.
+    /// Heals all network partitions and unblocks all ports.
     pub(crate) fn mend(&mut self) {
         self.cut.clear();
         self.closed_ports.clear();

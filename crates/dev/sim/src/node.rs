@@ -20,14 +20,14 @@ pub(crate) struct Node {
     pub(crate) balancer: Option<Balancer>,
     pub(crate) disk: Disk,
     pub(crate) up: bool,
-    /// Number of starts.
+    /// How often the process has been started.
     pub(crate) incarnation: u64,
     pub(crate) paused_until: u64,
-    /// The broker gets no metadata before this time.
+    /// The broker receives no metadata updates until this time.
     pub(crate) stale_until: u64,
-    /// The disk of the partitions hangs before this time.
+    /// The disk that holds the partitions hangs until this time.
     pub(crate) hung_until: u64,
-    /// That disk is full before this time.
+    /// The disk that holds the partitions is full until this time.
     pub(crate) full_until: u64,
     pub(crate) skew: Skew,
     pub(crate) wake_at: u64,

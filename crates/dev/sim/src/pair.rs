@@ -1,8 +1,8 @@
-//! Two clusters that mirror each other in turn (docs/adr/0079).
+//! Two clusters that take turns mirroring each other (docs/adr/0079).
 //!
-//! Each cluster is a [`World`] with its own faults and its own oracle. One clock steps both, and a link
-//! carries the messages between them. `operator` moves the applications back and forth, and `checks`
-//! compares the clusters.
+//! Each cluster is a [`World`] with its own faults and its own oracle. Both advance on the same virtual
+//! clock, and a simulated link carries the messages between them. `operator` moves the applications back and
+//! forth, and `checks` compares the clusters.
 
 mod checks;
 mod operator;
@@ -17,17 +17,19 @@ use crate::{
     world::World,
 };
 
-/// Longest virtual time in microseconds for which faults can delay a step of the operator. Then they pause.
+/// The longest virtual time in microseconds for which faults may delay one step of the operator. After that,
+/// fault injection is suspended until the step succeeds.
 const TROUBLE_US: i64 = 5_000_000;
 /// Virtual time in microseconds between two attempts of the operator.
 const POLL_US: u64 = 250_000;
 
-/// The result of an attempt. The inner error is the reason for another attempt.
+/// The result of one attempt at an operator's step. The inner error says why it must be retried, and the
+/// outer one fails the run.
 type Attempt = Result<Result<(), String>, Violation>;
 
 pub(crate) struct Pair<'a> {
     worlds: &'a mut [World],
-    /// Index of the cluster that copies, or is about to. The tool talks to this one.
+    /// The index of the cluster that mirrors the other one, or is about to. The tool talks to this cluster.
     standby: usize,
     rng: Rng,
     fault: Option<PlantedFault>,
@@ -36,13 +38,13 @@ pub(crate) struct Pair<'a> {
     /// The link loses all messages before this time.
     cut_until: u64,
     next_cut: u64,
-    /// The requests of the tool.
+    /// The tool's outstanding requests.
     awaited: Awaited,
     checks: checks::Checks,
 }
 
 impl<'a> Pair<'a> {
-    /// Runs two new worlds through this number of switches.
+    /// Runs two new worlds through this number of cutovers.
     pub(crate) fn run(
         worlds: &'a mut [World],
         switches: u64,
@@ -111,7 +113,8 @@ impl<'a> Pair<'a> {
         Ok(())
     }
 
-    /// Repeats an attempt until it succeeds. `check` fails if that takes too long even without faults.
+    /// Retries `attempt` until it succeeds. Fails `check` if that takes too long even with the faults
+    /// suspended.
     fn until(
         &mut self,
         check: &'static str,

@@ -1,4 +1,4 @@
-//! The nodes, topics and clients of a run.
+//! Creates the nodes, topics and clients of a run.
 
 use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal_topic};
 

@@ -1,4 +1,5 @@
-//! A controller: one member of the metadata quorum, which also serves metadata to brokers.
+//! A simulated controller, which runs the real Raft core as a member of the metadata quorum and serves
+//! metadata to brokers.
 
 mod observers;
 
@@ -49,8 +50,8 @@ pub(crate) struct QuorumDisk {
     disk: MemoryDisk,
     /// The committed batches of the log, decoded.
     pub(crate) facts: Vec<Arc<FactBatch>>,
-    /// Number of batches at the end of `facts` that are not committed. Always 0 without the fault
-    /// `apply-uncommitted`.
+    /// The number of uncommitted batches at the end of `facts`. Always 0 unless the bug `apply-uncommitted`
+    /// is injected.
     premature: usize,
     /// Number of disks that this node has lost.
     pub(crate) replacements: i32,
@@ -104,7 +105,7 @@ impl QuorumDisk {
     }
 }
 
-/// Keys that are written but not synced.
+/// A wrapper of Raft's key-value store that never syncs, for an injected bug.
 struct Unsynced(Box<dyn Keys>);
 
 impl Keys for Unsynced {
@@ -127,7 +128,8 @@ impl Keys for Unsynced {
 
 /// `broker.session.timeout.ms`.
 pub(crate) const SESSION_MS: i64 = 900;
-/// The short `ottla.unclean.recovery.timeout.ms`. As in a real cluster, a dead broker is fenced before it.
+/// The shortened `ottla.unclean.recovery.timeout.ms`. As in a real cluster, a dead broker is fenced before it
+/// expires.
 pub(crate) const RECOVERY_TIMEOUT_MS: i64 = SESSION_MS + 100;
 /// Time between two announcements of a controller to the others.
 const ANNOUNCE_MS: i64 = 300;
@@ -222,11 +224,13 @@ pub(crate) fn voter(id: NodeId) -> Voter {
 /// Number of controllers that are voters from the start.
 pub(crate) const FOUNDERS: usize = 3;
 
-/// Returns the options of a member. Snapshots are frequent and logs short, so that both are tested often.
+/// Returns the Raft options of a controller. Snapshots are frequent and logs are short, so that runs exercise
+/// both often.
 fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options {
     let node = env.node;
     let dynamic = env.variant.is_dynamic();
-    // An operator formats a new disk with the old command, or without voters and with a new directory id.
+    // An operator formats a new disk either with the original command, or with a new directory id and no
+    // initial voters.
     let is_new = disk.replacements > 0 && env.variant.changes_directory;
     let fixed = |id: &NodeId| Voter { id: *id, directory_id: Uuid::nil(), endpoints: Vec::new() };
     let founders = &controllers[..FOUNDERS.min(controllers.len())];
@@ -280,7 +284,7 @@ impl Controller {
         let options = options(env, controllers, &disk.quorum);
         let directory = options.directory_id;
         if env.has(PlantedFault::WipedVoterVotes) && disk.quorum.replacements > 0 {
-            // The first start creates raft's state. A member that rejoins has the key `r`.
+            // The first startup creates Raft's state, in which the key `r` marks a member that is rejoining.
             drop(open(env, options.clone(), disk.quorum.disk.open()));
             let forget = vec![Change::DeleteRange(b"r".to_vec(), b"s".to_vec())];
             raft_disk.keys.write(forget, true).expect("writes to memory cannot fail");
@@ -313,8 +317,8 @@ impl Controller {
         self.core.quorum(Millis(0)).voters.iter().map(|voter| voter.id).collect()
     }
 
-    /// True if this controller has caught up, and has replaced any voter of its old disk. The manual
-    /// tells operators to wait for both.
+    /// True if this controller has caught up, and the voter entry of its old disk, if any, has been replaced.
+    /// The manual tells operators to wait for both.
     pub(crate) fn has_returned(&self, node: NodeId) -> bool {
         let view = self.core.quorum(Millis(0));
         let is_observer = view.observers.iter().any(|it| it.id == node);
@@ -339,7 +343,8 @@ impl Controller {
         self.core.leader()
     }
 
-    /// Passes a command to the core. Notes the reports of a heartbeat, unless they come after their election.
+    /// Passes a command to the core. Tells the oracle about the log reports in a heartbeat, except those that
+    /// arrive after their election was decided.
     fn command(&mut self, env: &mut Env<'_>, sender: (Addr, u64), command: Command) {
         let mut reports = Vec::new();
         if let Command::BrokerHeartbeat(request) = &command {
@@ -403,14 +408,15 @@ impl Controller {
         self.process(env, disk);
     }
 
-    /// Notes that a controller is alive, like `Event::Seen` of `ottla-raft`.
+    /// Tells the core that another controller is alive, like `Event::Seen` of `ottla-raft`.
     fn note_alive(&mut self, id: Addr, directory_id: Uuid, raft_id: Option<u64>) {
         if self.others.contains(&id) {
             self.core.seen(PeerInfo { id, directory_id, endpoints: voter(id).endpoints }, raft_id);
         }
     }
 
-    /// Announces this controller while no leader is known, and gives up lost snapshots.
+    /// Announces this controller while no leader is known, and reports snapshots that have timed out as
+    /// failed.
     fn announce_and_clean_up(&mut self, env: &mut Env<'_>) {
         if self.next_announcement <= env.now {
             self.next_announcement = env.now.plus(ANNOUNCE_MS);
@@ -426,7 +432,7 @@ impl Controller {
         }
     }
 
-    /// Publishes decisions before they are committed: the fault `apply-uncommitted`.
+    /// Publishes metadata records before they are committed. This is the injected bug `apply-uncommitted`.
     fn publish_early(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
         let decided = machine::take_records();
         if decided.is_empty() {

@@ -1,4 +1,5 @@
-//! The work of an operator after losses from which no cluster recovers by itself.
+//! What the simulated operator does after losses from which a cluster cannot recover by itself: requesting an
+//! unclean election, salvaging corrupt logs, and aborting hanging transactions.
 
 use std::ops::Range;
 
@@ -17,7 +18,8 @@ use crate::{
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
     forget_deleted_damage(world);
-    // The operator takes one step at a time, and waits for the brokers that a salvage has restarted.
+    // The operator takes one step at a time, and first waits for the brokers that were restarted for a
+    // salvage.
     let is_settled = world.known.brokers.iter().all(|id| is_in_service(world, *id));
     world.known.leaderless = if is_settled { world.oracle.needs_operator(&world.disks()) } else { None };
     if is_settled && world.known.leaderless.is_none() {
@@ -26,8 +28,8 @@ pub(crate) fn apply(world: &mut World) {
     abort_hanging_transactions(world);
 }
 
-/// Ends the corruption of records that another replica has deleted. Retention would soon delete them here,
-/// too.
+/// Clears the corruption of records that another replica has already deleted, because retention would soon
+/// delete them from this replica too.
 fn forget_deleted_damage(world: &mut World) {
     for (tp, log) in world.nodes.values_mut().flat_map(|node| &mut node.disk.logs) {
         log.damage = log.damage.split_off(&world.oracle.deleted_before(*tp));
@@ -69,7 +71,8 @@ fn abort_hanging_transactions(world: &mut World) {
     }
 }
 
-/// Stops the brokers of a partition whose corruption nothing can repair, and salvages its corrupt logs.
+/// Finds a partition with corruption that cannot be repaired, and restarts the affected brokers with their
+/// logs salvaged.
 fn salvage_last_copies(world: &mut World) {
     let logs = world.nodes.iter().flat_map(|(id, node)| node.disk.logs.iter().map(move |it| (*id, it)));
     let corrupt = logs.filter(|(_, (_, log))| !log.damage.is_empty());
@@ -88,12 +91,12 @@ fn salvage_last_copies(world: &mut World) {
     }
 }
 
-/// True if the corrupt batch that ends at `last` has no healthy copy, and another fault or the operator's
-/// consent explains why. Without such a reason, the corruption stays and the run fails.
+/// True if the corrupt batch that ends at `last` has no intact copy, and another fault or the operator's
+/// consent explains why. Without such a reason, the corruption is left in place and the run fails.
 fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, last: Offset) -> bool {
     let oracle = &world.oracle;
     let damage = log.damage[&last];
-    // Only a whole log without corruption is a source for a refill.
+    // A resync needs a source log that is complete and free of corruption.
     let needs_refill = !is_repairable(world, tp, log, last);
     let is_stuck = |node: &NodeId| {
         let log = world.nodes.get(node).and_then(|it| it.disk.logs.get(&tp));
@@ -102,7 +105,8 @@ fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, l
     let are_all_stuck = oracle.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| {
         it.isr.iter().all(is_stuck) && it.replicas.iter().any(|other| *other != id && is_stuck(other))
     });
-    // A replaced leader may have moved its copy into a segment that the new leader's epochs exclude.
+    // A deposed leader may have offloaded its copy to a remote segment that is outside the new leader's epoch
+    // lineage.
     let is_removed = |offsets: &Range<Offset>| {
         offsets.contains(&last)
             || (oracle.is_offloaded(tp, last) && oracle.tiers.is_excluded(tp, log, last, offsets.start))

@@ -1,7 +1,8 @@
-//! One replica on one broker: the real partition core over a simulated log.
+//! One replica on one broker: the real partition core, which has the rules for appends, fetches and
+//! acknowledgements, on top of a simulated log.
 //!
-//! `ottla-replica-manager` runs the same core with locks, files and threads. The core has the rules for
-//! appends, fetches and acknowledgements.
+//! This file takes the place of `ottla-replica-manager`, which drives the same core with locks, files and
+//! threads.
 
 mod mirrored;
 
@@ -22,7 +23,7 @@ use crate::{
     mirroring::MirrorEvent,
 };
 
-/// Receiver of an acknowledgement.
+/// A pending acknowledgement, identified by who is waiting for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ticket {
     /// A client's batch, with its base offset.
@@ -31,7 +32,7 @@ pub(crate) enum Ticket {
     Records(ShardId, u64),
 }
 
-/// A ticket with its result.
+/// A completed acknowledgement with its result.
 pub(crate) type Done = (TopicPartitionId, Ticket, ErrorCode);
 
 /// Longest time that a sync takes, in milliseconds.
@@ -53,9 +54,9 @@ pub(crate) struct Replica {
     pub(crate) partition: Partition,
     waiting: WaitingAcks<Ticket>,
     syncs: Vec<Sync>,
-    /// Finished tickets that the broker has not answered yet.
+    /// Completed acknowledgements that the broker has not responded to yet.
     pub(crate) done: VecDeque<Done>,
-    /// True if the core has proposed an in-sync set that is not sent yet.
+    /// True if the core has proposed an ISR change that has not been sent yet.
     pub(crate) proposes: bool,
     pub(crate) seen_high_watermark: Offset,
 }
@@ -85,8 +86,8 @@ impl Replica {
         let has_lost_start = self.partition.loss().is_some_and(|loss| loss.former_start().is_some());
         let mut effects = Effects::default();
         if matches!(event, Event::StartOver) {
-            // A later sync may have overtaken these. The real driver serves all tickets with one sync, so
-            // none of them waits when the log is cleared.
+            // A later sync may already have covered these. The real driver completes all pending
+            // acknowledgements with one sync, so none of them would still be waiting when the log is cleared.
             self.end_syncs(env, log, |sync, log| sync.end <= log.recovery_point());
         }
         self.partition.on(env.now, event, &mut effects);
@@ -116,7 +117,7 @@ impl Replica {
         }
     }
 
-    /// Tells the oracles of the records that go, and lets the core change the log.
+    /// Tells the oracle which records are about to be removed, and then lets the core change the log.
     fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects) {
         let cuts = effects.truncate_to.is_some() || effects.start_over_at.is_some();
         let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
@@ -132,7 +133,8 @@ impl Replica {
         }
     }
 
-    /// Replaces the log of a held replica, like `Held::continue_after` of `ottla-replica-manager`.
+    /// Replaces the log of a pending leader that is behind remote storage, like `Held::continue_after` of
+    /// `ottla-replica-manager`.
     pub(crate) fn continue_after(&mut self, env: &mut Env<'_>, log: &mut Log, head: RemoteHead) {
         let mut effects = Effects::default();
         self.partition.on(env.now, Event::BehindRemote(Box::new(head)), &mut effects);
@@ -146,8 +148,8 @@ impl Replica {
         self.advance_start(env, log, to);
     }
 
-    /// Moves the log start, like `Held::advance_start` of `ottla-replica-manager`. The oracle does not take
-    /// this for a deletion, so the election must excuse the missing records.
+    /// Advances the log start offset, like `Held::advance_start` of `ottla-replica-manager`. This is not
+    /// reported to the oracle as a deletion, so the election must excuse the missing records.
     pub(crate) fn advance_start(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
         self.perform(env, log, &mut effects);
@@ -209,8 +211,8 @@ impl Replica {
         }
     }
 
-    /// Appends as leader, like `Replica::append` of `ottla-replica-manager`. The ticket is done when the
-    /// batch is durable.
+    /// Appends as leader, like `Replica::append` of `ottla-replica-manager`. The acknowledgement completes
+    /// when the batch is durable.
     pub(crate) fn append(
         &mut self,
         env: &mut Env<'_>,
@@ -382,7 +384,7 @@ impl Replica {
     }
 }
 
-/// Returns a batch of the broker itself, with `count` records.
+/// Returns a batch of `count` records that the broker itself writes, without a producer id.
 pub(crate) fn own_batch(env: &mut Env<'_>, tp: TopicPartitionId, count: usize, payload: Payload) -> Batch {
     let facts = unplaced((-1, -1, -1), i32::try_from(count).expect("few"), env.wall);
     Batch::new(facts, tp, env.id(), payload.into())

@@ -1,5 +1,5 @@
-//! Random numbers. One seed determines a whole run. The generator is written here, because a library could
-//! change the numbers of a seed with a new version.
+//! The random number generator, whose seed determines a whole run. It is implemented here because a new
+//! version of a library could produce different numbers for the same seed.
 
 /// A SplitMix64 generator.
 #[derive(Clone, Debug)]

@@ -20,7 +20,7 @@ pub(crate) const GROUP: &str = "workers";
 pub(crate) const JOBS: &str = "jobs";
 /// The topics that the group reads. The second one exists in runs with transactions.
 pub(crate) const QUEUES: [&str; 2] = [JOBS, OUTPUT];
-/// The topic of the group's dead letters. All go to its first partition.
+/// The group's dead letter topic. All dead letters go to its first partition.
 pub(crate) const DEAD_LETTERS: &str = "dlq.jobs";
 /// `share.record.lock.duration.ms`.
 pub(crate) const LOCK_MS: i32 = 300;
@@ -43,33 +43,34 @@ pub(crate) enum Action {
     Close,
 }
 
-/// Something that the leader of a share partition has done. Times are those of the leader's clock.
+/// An action of a share partition's leader, as reported to the oracle. Times are read from the leader's
+/// clock.
 #[derive(Clone, Debug)]
 pub(crate) enum ShareEvent {
     /// The leader has acquired records for a member.
     Delivers { member: Arc<str>, at: Millis, offsets: Vec<Offset> },
     /// The leader has applied acknowledgements. They may not be stored yet.
     Takes { member: Arc<str>, at: Millis, outcomes: Vec<(Offset, Outcome)> },
-    /// The leader has answered these acknowledgements without an error.
+    /// The leader has responded to these acknowledgements without an error.
     Confirms { outcomes: Vec<(Offset, Outcome)> },
     /// The leader has closed a member's session.
     Closes { member: Arc<str> },
-    /// The leader has read the state, which has this epoch.
+    /// The leader has loaded the share state, which has this state epoch.
     Loads { state_epoch: i32 },
     /// The leader has sent this start offset to the share coordinator.
     Writes { start: Offset },
-    /// The share coordinator has answered that it has this start offset.
+    /// The share coordinator has confirmed that it has stored this start offset.
     Stored { start: Offset },
 }
 
-/// Numbers of the checked events of a share group.
+/// How often each kind of checked share group event occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {
     /// Records whose accept or reject was confirmed.
     pub confirmed: usize,
     /// Records with a committed dead letter.
     pub dead_letters: usize,
-    /// Deliveries after the end of a lock.
+    /// Redeliveries after a lock had expired.
     pub expired: usize,
     /// Deliveries of records that an earlier leader had delivered.
     pub taken_over: usize,
@@ -81,11 +82,12 @@ pub struct ShareCounts {
     pub aborted: usize,
 }
 
-/// Returns the offset and key of each record of a producer. There are five keys, and records without one.
+/// Returns the offset and key of each record in a producer's batch. There are five distinct keys, and some
+/// records have none.
 pub(crate) fn keys(batch: &Batch) -> Vec<(Offset, Option<u64>)> {
     let values = match &*batch.payload {
         Payload::Values(values) => values.clone(),
-        // A partition gets every third original at first.
+        // Initially, an output partition receives every third input record.
         Payload::Copies { from, .. } => from.iter().map(|(_, offset)| offset.unsigned_abs() / 3).collect(),
         _ => Vec::new(),
     };

@@ -1,4 +1,5 @@
-//! Clocks of nodes, which run at different speeds.
+//! Clock skew and drift of nodes. The *true time* is the simulation's own virtual time, from which each
+//! node's clocks deviate.
 
 use ottla_types::Millis;
 

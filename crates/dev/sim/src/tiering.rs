@@ -1,7 +1,8 @@
-//! Remote storage of a run: the bucket, the log of remote segments, and the events for the oracle.
+//! Simulated remote storage: the bucket, `__remote_log_metadata`, and the events that the oracle checks.
 //!
-//! Brokers reach both without the network, so a replaced leader that is cut off still writes and deletes. A
-//! request may be slow, fail, or take effect after its sender has given up. A segment is one object.
+//! Brokers access the bucket and that log directly instead of through the simulated network, so a deposed
+//! leader can still upload and delete while it is isolated. A request may be slow, fail, or take effect after
+//! its sender has timed out. Each segment is stored as one object.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,16 +19,16 @@ use crate::{
     rng::Rng,
 };
 
-/// Age in ms from which an unfinished copy counts as failed. Some requests take effect later than that.
+/// The age in ms at which an unfinished upload counts as failed. Some requests take effect later than that.
 pub(crate) const GRACE_MS: i64 = 800;
 /// Time in ms for which deleted objects stay in the bucket.
 pub(crate) const DELETE_GRACE_MS: i64 = 300;
-/// Longest time in ms that a broker waits for a request. The request then counts as failed.
+/// A broker's timeout in ms for a request, after which it treats the request as failed.
 const TIMEOUT_MS: i64 = 200;
-/// Longest time in ms until a request takes effect. After that, it never does.
+/// The longest time in ms that a request can take to have an effect.
 const LATEST_MS: i64 = 1_500;
 
-/// The copy of a segment.
+/// An uploaded segment.
 #[derive(Debug)]
 pub(crate) struct Object {
     pub(crate) segment: RemoteSegment,
@@ -55,9 +56,9 @@ pub(crate) enum Request {
     Write(Record),
     Put(Arc<Object>),
     Delete(TopicPartitionId, SegmentId),
-    /// Writes the marker of a deleted segment.
+    /// Writes the deletion marker of a segment.
     Mark(TopicPartitionId, SegmentId),
-    /// Writes a notice about the partition's topic.
+    /// Writes a notice that the partition's topic was deleted or purged.
     Notice(TopicPartitionId, NoticeKind, LeaderEpoch),
 }
 
@@ -77,12 +78,12 @@ impl Request {
     }
 }
 
-/// The end of a request, as its sender sees it.
+/// The result of a request, as its sender sees it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reply {
-    /// The true time of its arrival.
+    /// The true time at which the sender learns the result.
     pub(crate) at: Millis,
-    /// True if the request has taken effect. Otherwise it still may.
+    /// True if the request has taken effect. If false, it may still take effect later.
     pub(crate) is_ok: bool,
 }
 
@@ -95,7 +96,7 @@ pub(crate) struct Remote {
     /// The records of `__remote_log_metadata`.
     pub(crate) records: Vec<Record>,
     objects: BTreeMap<SegmentId, Arc<Object>>,
-    /// The times of the markers of deleted segments.
+    /// The time at which the deletion marker of each segment was written.
     pub(crate) markers: BTreeMap<SegmentId, Millis>,
     pub(crate) notices: BTreeMap<TopicId, Notices>,
     /// Requests with the times at which they take effect.
@@ -105,7 +106,7 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Takes a request, and draws its fate.
+    /// Accepts a request, and decides at random whether and when it takes effect.
     pub(crate) fn request(&mut self, rng: &mut Rng, request: Request) -> Reply {
         let timeout = Reply { at: self.now.plus(TIMEOUT_MS), is_ok: false };
         let delay = match if self.is_calm { u64::MAX } else { rng.below(200) } {
@@ -126,7 +127,7 @@ impl Remote {
         if delay < TIMEOUT_MS { Reply { at, is_ok: true } } else { timeout }
     }
 
-    /// Downloads an object. Fails if it is missing, and sometimes without a reason.
+    /// Downloads an object. Fails if the object is missing, during an outage, and sometimes at random.
     pub(crate) fn get(&self, rng: &mut Rng, id: SegmentId) -> Result<Arc<Object>, ErrorCode> {
         let fails = self.now < self.down_until || (!self.is_calm && rng.permille(20));
         let object = if fails { None } else { self.objects.get(&id) };
@@ -170,37 +171,37 @@ pub(crate) struct LocalStart {
     pub(crate) earlier: Vec<Batch>,
 }
 
-/// Something that a replica has done with remote records.
+/// An action of a replica that involves remote storage, as reported to the oracle.
 #[derive(Clone, Debug)]
 pub(crate) enum TierEvent {
-    /// It has deleted local segments, and relies on the bucket for their records.
+    /// The replica has deleted local segments, and relies on remote storage for their records.
     Offloaded,
-    /// It has started its local log after remote records.
+    /// The replica has skipped the remote records, and started its local log at this offset.
     StartedFromBucket(Offset),
-    /// It was elected with a log behind the bucket, and continues after the last copy. That copy has the
-    /// state of these producers.
+    /// The replica was elected with a log that is behind remote storage, and resumes after the last remote
+    /// segment. The fields are the remote offsets, and the producers in that segment's snapshot.
     Resumed(std::ops::Range<Offset>, Vec<i64>),
-    /// It has read these batches from the bucket for a consumer.
+    /// The replica has read these batches from remote storage for a consumer.
     Served(Vec<Batch>),
-    /// It has found no remote segment for this offset.
+    /// The replica has found no remote segment for this offset.
     Missing(Offset),
 }
 
-/// Numbers of the checked events of tiered storage.
+/// How often each kind of checked tiered storage event occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TierCounts {
-    /// Finished copies.
+    /// Completed uploads.
     pub copies: usize,
-    /// Moves of a local log start.
+    /// Advances of a local log start offset.
     pub offloads: usize,
     /// Batches that consumers got from the bucket.
     pub reads: usize,
-    /// Followers that started from the bucket.
+    /// Followers that skipped the remote records when they started their log.
     pub starts: usize,
-    /// Leaders that continued after the bucket.
+    /// Leaders that resumed after the end of remote storage.
     pub resumes: usize,
-    /// Finished copies that were deleted.
+    /// Completely uploaded segments that were deleted.
     pub expired: usize,
-    /// Unfinished copies that were deleted.
+    /// Unfinished uploads that were deleted.
     pub swept: usize,
 }

@@ -1,4 +1,4 @@
-//! The last events, for the report of a failure.
+//! Keeps the most recent events of a run, so that they can be printed after a failure.
 
 use std::{collections::VecDeque, fmt::Write as _};
 

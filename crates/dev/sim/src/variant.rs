@@ -1,10 +1,11 @@
-//! Optional behaviour of a run. Each option is drawn by itself, so all features and faults meet.
+//! The optional features and faults of a run. Each option is drawn from the seed independently, so that all
+//! of them occur in combination.
 
 use ottla_types::NodeId;
 
 use crate::rng::Rng;
 
-/// Defines the options. Each has the number of runs in a thousand that get it.
+/// Defines the options, each with its probability in runs per thousand.
 macro_rules! options {
     ($($(#[doc = $doc:literal])* $name:ident: $permille:literal,)*) => {
         /// The optional behaviour of one run.
@@ -33,18 +34,17 @@ options! {
     unclean: 300,
     /// The operator also requests unclean elections.
     asks_unclean: 500,
-    /// Further controllers run, and the operator adds and removes voters.
+    /// Additional controllers run, and the operator adds and removes voters.
     joiners: 300,
-    /// Controllers notice by closed connections that a broker is gone (ADR 0011). Sometimes the broker is
-    /// still alive.
+    /// Controllers conclude from closed connections that a broker is gone (ADR 0011), sometimes wrongly.
     reports_gone_brokers: 500,
     /// A client deletes records, and the operator changes `retention.bytes`.
     deletes_records: 350,
     /// Clients copy records with transactions.
     transactions: 400,
-    /// Faults follow each other closely.
+    /// Faults are injected three times as often.
     stormy: 250,
-    /// Answers to AlterPartition are lost, and the leader then gets no metadata for a while.
+    /// Some AlterPartition responses are lost, and the leader then receives no metadata for a while.
     hides_decisions: 150,
     /// The cluster is one node.
     single: 100,
@@ -56,52 +56,57 @@ options! {
     blackouts: 400,
     /// Nodes lose synced files while they are stopped.
     loses_files: 300,
-    /// Nodes get empty disks, also voters.
+    /// The disks of nodes, including voters, are replaced with empty ones.
     replaces_disks: 300,
     /// The quorum is dynamic, even if no voter is added or removed.
     dynamic: 400,
-    /// The new disk has another directory id.
+    /// A controller's replacement disk gets a new directory id.
     changes_directory: 500,
     /// `ottla.unclean.recovery.timeout.ms` is shorter than many restarts.
     ends_recovery_wait: 200,
-    /// Stored batches get damaged.
+    /// Stored batches suffer bit rot.
     rots: 400,
-    /// Disks do not answer for a while.
+    /// Disks hang for a while.
     hangs: 250,
     /// Disks are full for a while.
     fills: 200,
     /// Consumer groups and a Streams group rebalance.
     modern_groups: 300,
-    /// The monitor of the classic group's lag asks for stable offsets, also from a replaced coordinator.
+    /// The client that monitors the classic group's lag requests stable offsets, even from a deposed
+    /// coordinator.
     watches_stable: 200,
-    /// Followers append responses later, as on other processors, and fetch other partitions meanwhile.
+    /// Followers append fetched batches with a delay, as if on another thread, and fetch other partitions
+    /// meanwhile.
     appends_later: 250,
     /// A share group works on a queue.
     share_groups: 300,
     /// The share group has `ottla.share.key.order.enable`.
     orders_keys: 500,
-    /// The share group waits before each retry, and counts open records instead of a span of offsets.
+    /// The share group backs off before each redelivery, and limits the number of unfinished records instead
+    /// of their span of offsets.
     backs_off: 500,
     /// All topics but the internal ones are tiered.
     tiers: 300,
-    /// The continuous balancer runs. Brokers join, get cordoned and die for good.
+    /// The continuous balancer runs, while brokers are added, cordoned and permanently destroyed.
     balances: 300,
-    /// Ports of brokers get cut off. Brokers step aside, and report unreachable leaders (ADR 0048). The other
-    /// runs lack these rules, as Kafka's brokers do: no promise may depend on them.
+    /// The ports of brokers become unreachable. Isolated brokers fence themselves, and followers report
+    /// unreachable leaders (ADR 0048). Other runs leave these mechanisms off, as in Kafka, because no
+    /// guarantee may depend on them.
     cuts: 300,
-    /// A classic group reads records. It also does in each run that has no other consumers.
+    /// A classic group consumes records. Runs without any other consumers have that group regardless of this
+    /// option.
     classic_group: 300,
     /// Brokers are in three racks.
     racks: 400,
     /// Each broker has two log dirs, and one of them may fail.
     two_dirs: 300,
-    /// The wall clock of one machine steps by days.
+    /// The wall clock of one machine jumps by days.
     steps_clock: 250,
     /// Most internal topics have `unclean.leader.election.enable`.
     unclean_internal: 150,
     /// The share group has `share.isolation.level=read_committed`.
     shares_committed: 700,
-    /// Damage also hits batches whose healthy copies are all stopped or out of sync.
+    /// Bit rot also affects batches whose intact copies are all on stopped or out-of-sync replicas.
     rots_beside_absent: 250,
     /// Replicas compact the topics of groups and transactions.
     compacts: 500,
@@ -127,7 +132,8 @@ impl Variant {
         }
     }
 
-    /// Returns the options for one of two clusters. These have their own clients, and no gaps in their logs.
+    /// Adapts the options to a run with two clusters. Such a run has its own clients, and omits the features
+    /// and faults that it does not model, such as those that leave gaps in logs.
     pub(crate) fn with_mirrors(self) -> Self {
         Self {
             mirrors: true,
@@ -156,8 +162,8 @@ impl Variant {
         self.classic_group || !(self.transactions || self.modern_groups || self.share_groups)
     }
 
-    /// Returns the factor for the number of events. Several transactions, sessions of groups, segments of
-    /// tiers or plans of the balancer must fit into a run.
+    /// Returns the multiplier for the number of events. Runs with slow features are longer, so that several
+    /// transactions, group sessions, remote segments or balancer plans fit into them.
     pub(crate) fn length(&self) -> u64 {
         let slow = [
             self.transactions,

@@ -1,4 +1,7 @@
-//! The world: virtual time, nodes, clients and their events. It runs on one thread, determined by one seed.
+//! The event loop of one simulated cluster, with its virtual time, nodes and clients.
+//!
+//! Message deliveries, timers, faults and restarts are all events in one queue, ordered by virtual time. They
+//! run one after another on a single thread, so the seed determines the whole run.
 
 mod clocks;
 mod delivery;
@@ -36,7 +39,8 @@ struct ClientEntry {
 }
 
 enum Event {
-    /// `incarnation` is the number of the process that the message was sent to.
+    /// `incarnation` identifies the process that the message was sent to, so that a restarted node does not
+    /// receive it.
     Deliver {
         from: Addr,
         to: Addr,
@@ -100,7 +104,7 @@ pub(crate) struct World {
     pub(crate) network: Network,
     /// Messages that leave this cluster, each with its sender and its receiver.
     pub(crate) outbox: Vec<(Addr, Addr, Box<Message>)>,
-    /// The latest notes, for the checks that compare two clusters.
+    /// The latest events that nodes and clients have reported, for the checks that compare two clusters.
     pub(crate) observed: Vec<(Addr, Note)>,
     remote: Remote,
     clocks: clocks::Clocks,
@@ -192,7 +196,7 @@ impl World {
         self.trace.add(self.now, who, text);
     }
 
-    /// True if this fault is planted.
+    /// True if this bug is injected in this run.
     pub(crate) fn has(&self, fault: PlantedFault) -> bool {
         self.fault == Some(fault)
     }
@@ -279,7 +283,8 @@ impl World {
         })
     }
 
-    /// Runs `work` on a node or client. Then sends its messages, plans its next wake-up and checks its notes.
+    /// Runs `work` on a node or client. Then schedules its next wake-up, sends its messages, and passes the
+    /// events that it reported to the oracle.
     fn act(&mut self, addr: Addr, work: impl FnOnce(Actor<'_>, &mut Env<'_>)) -> Result<(), Violation> {
         let mut out = Vec::new();
         let mut notes = Vec::new();
@@ -338,7 +343,7 @@ impl World {
         }
     }
 
-    /// Ends a process.
+    /// Terminates the process of a node.
     pub(crate) fn end(&mut self, id: NodeId, how: End) {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.up) else { return };
         let epoch = node.broker.as_ref().map_or(-1, |broker| broker.epoch);
@@ -379,7 +384,7 @@ impl World {
         }
     }
 
-    /// Lets a broker work with old metadata for a while.
+    /// Withholds metadata updates from a broker for `us` microseconds.
     pub(crate) fn delay_metadata(&mut self, id: NodeId, us: u64) {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.stale_until = node.stale_until.max(self.now + us);

@@ -1,7 +1,7 @@
-//! Shows that the checks work. The check that a planted fault names must fail in some run, and the same run
-//! must pass without the fault.
+//! Shows that the checks work, by injecting bugs. Each injected bug names a check, which must fail in some
+//! run, and the same run must pass without the bug.
 //!
-//! The test searches for that run, so a change of the cores leaves nothing to update.
+//! The test searches for that run instead of storing its seed, so nothing needs updating when a core changes.
 
 mod parallel;
 #[path = "../../xtask/tests/size/mod.rs"]
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use ottla_sim::{Options, PlantedFault, run};
 
-/// The faults of the short run. They cover all features, and most seeds show them.
+/// The bugs that the short version of the test injects. They cover all features, and most seeds expose them.
 const QUICK: &[PlantedFault] = &[
     PlantedFault::DropLastSegment,
     PlantedFault::AckBeforeReplication,
@@ -32,7 +32,7 @@ const QUICK: &[PlantedFault] = &[
     PlantedFault::AssumeConsent,
 ];
 
-/// Returns the failure of the control, or the reason why no seed shows the fault.
+/// Returns an error text if no seed exposes the bug, or if the control run without the bug fails too.
 fn miss(fault: PlantedFault) -> Option<String> {
     let planted = Options { fault: Some(fault), ..Options::default() };
     let control = Options { is_control: true, ..planted };

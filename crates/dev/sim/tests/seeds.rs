@@ -8,10 +8,12 @@ use ottla_sim::{Options, PlantedFault, Report, run};
 
 /// Number of seeds that always run. `scripts/test explore` runs fresh ones.
 const FEWEST_SEEDS: u64 = 40;
-/// Most seeds that run until each kind of event was frequent enough. The test fails if one is still rare.
+/// The limit for the seeds that are added until each kind of event has occurred often enough. The test fails
+/// if one is still too rare by then.
 const MOST_SEEDS: u64 = 300;
 
-/// Returns the kinds of events that were too rare. A check proves nothing without its events.
+/// Returns the kinds of events that were too rare. A check proves nothing if the events that it checks never
+/// occur.
 fn rare_events(reports: &[Report]) -> Vec<(&'static str, usize, usize)> {
     let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
     let counts = [
@@ -94,7 +96,7 @@ fn keeps_all_promises_when_mirrors_switch_and_fail_back() {
 
 #[test]
 fn repeats_a_run_when_two_clusters_mirror() {
-    // The control of this fault has single nodes, which take the least time.
+    // The control run of this injected bug has single-node clusters, which are the fastest to simulate.
     let fault = Some(PlantedFault::SkipDrain);
     let options = Options { steps: 2_000, fault, is_control: true, ..Options::default() };
     let result = || run(0, &options).unwrap_or_else(|failure| panic!("{failure}"));

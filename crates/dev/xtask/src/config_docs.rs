@@ -1,4 +1,4 @@
-//! The task `config-docs`: writes docs/CONFIG.md from the table of configuration keys.
+//! The task `config-docs`, which generates docs/CONFIG.md from the table of settings.
 
 use std::{fmt::Write as _, path::Path};
 
@@ -91,7 +91,7 @@ pub fn render() -> String {
     page
 }
 
-/// Returns the keys of the page. Kafka's internal keys are left out.
+/// Returns the settings that the page lists. Kafka's internal settings are left out.
 fn listed(scope: Scope) -> impl Iterator<Item = &'static Key> {
     table::of(scope).filter(|key| !key.internal || key.is_own())
 }

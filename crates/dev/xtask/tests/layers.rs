@@ -72,7 +72,7 @@ const PURE: &[&str] = &[
 const IMPURE_DEPENDENCIES: &[&str] =
     &["tokio", "rocksdb", "raft", "rustls", "rustix", "socket2", "mio", "tokio-rustls", "libc", "nix"];
 
-/// Allowed exceptions. `tls` makes configurations of rustls, and opens no connection (ADR 0028).
+/// Allowed exceptions. `tls` only builds rustls configurations, and opens no connection (ADR 0028).
 const PURE_USES: &[(&str, &str)] = &[("tls", "rustls")];
 
 /// Standard modules that pure crates must not use.
@@ -81,10 +81,10 @@ const IMPURE_MODULES: &[&str] = &["std::fs", "std::net", "std::thread"];
 /// The maximum number of lines in a source file before its tests.
 const MAX_LINES: usize = 800;
 
-/// Files that are longer. Do not add files here, split them instead.
+/// Files that are allowed to exceed the limit. Do not add files here; split them instead.
 const LONG_FILES: &[&str] = &[];
 
-/// Fails with the rule and all places that break it.
+/// Fails the test if `wrong` is not empty, printing the rule and all its violations.
 fn verdict(rule: &str, wrong: &[String]) {
     let mut text = String::new();
     for line in wrong {
@@ -125,7 +125,7 @@ fn impure_edges(crates: &[Crate]) -> Vec<String> {
         .collect()
 }
 
-/// Returns a crate for the tests of the checks themselves.
+/// Returns a made-up crate for testing the checks themselves.
 fn planted(subject: &str, name: &str, uses: &[&str]) -> Crate {
     let dependency = |used| Dependency { name: format!("ottla-{used}"), dev: false };
     Crate {
@@ -207,7 +207,8 @@ fn pure_sources_do_no_io() {
     verdict("A pure crate does not touch files, sockets or threads. Let the caller do it:", &wrong);
 }
 
-/// Files whose tasks only sleep, and are aborted. Other workers cannot rescue such tasks (ADR 0052).
+/// Files that may spawn tasks directly, because those tasks only sleep until they are aborted. Such tasks
+/// cannot be rescued by other workers (ADR 0052).
 const DIRECT_SPAWNS: &[&str] = &["net/src/shared.rs"];
 
 #[test]

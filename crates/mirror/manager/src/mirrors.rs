@@ -102,7 +102,7 @@ fn start_tasks(link: &Arc<Link>) -> [Task; 7] {
         Task::start("mirror-topics", link.clone().follow_topics().boxed()),
         Task::start("mirror-groups", link.clone().follow_groups().boxed()),
         Task::start("mirror-offsets", link.clone().keep_offsets().boxed()),
-        Task::start("mirror-switch", link.clone().finish_switches().boxed()),
+        Task::start("mirror-cutover", link.clone().finish_switches().boxed()),
         Task::start("mirror-ends", link.clone().watch_ends().boxed()),
     ]
 }

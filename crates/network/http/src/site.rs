@@ -66,8 +66,8 @@ impl Site {
         Err(reasons.join(" "))
     }
 
-    /// Suggests other listeners for `login.listener`, but only ones with passwords. Any other kind could
-    /// admit more clients than the operator expects: everybody, or every holder of a node certificate.
+    /// Suggests other listeners for `authentication.listener`, but only ones with passwords. Any other kind
+    /// could admit more clients than the operator expects: everybody, or every holder of a node certificate.
     fn alternative(&self, config: &BrokerConfig) -> String {
         let of_broker = config.listeners.listeners.iter().filter(|it| !it.is_controller);
         let usable =
@@ -76,7 +76,7 @@ impl Site {
         if names.is_empty() {
             return "For password authentication, add a listener with SASL.".into();
         }
-        let key = format!("ottla.{}.login.listener", self.name);
+        let key = format!("ottla.{}.authentication.listener", self.name);
         format!(
             "To accept all passwords of another listener, including those of nodes, set {key} to {}.",
             names.join(" or ")

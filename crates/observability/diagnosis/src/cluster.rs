@@ -186,7 +186,7 @@ pub fn disk_finding(broker: NodeId, disk: &Disk) -> Option<Finding> {
     } else if disk.is_full {
         found(Fault, "full").remedy("Writes are refused. Lower the retention of large topics, or purge them.")
     } else if disk.damaged_replicas > 0 {
-        found(Warning, "damaged").remedy("The repair needs other replicas: start them. Check the disk.")
+        found(Warning, "corrupt").remedy("The repair needs other replicas: start them. Check the disk.")
     } else if disk.used().is_some_and(|used| used >= NEARLY_FULL) {
         found(Warning, "nearly full").remedy("Free space, or balance the cluster.").step(Step::Balance)
     } else if disk.is_cordoned {

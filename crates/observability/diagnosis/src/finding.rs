@@ -21,7 +21,7 @@ impl Severity {
     /// Returns the name for people and scripts.
     #[must_use]
     pub fn name(self) -> &'static str {
-        ["fault", "warning", "unknown", "note", "good"][self as usize]
+        ["critical", "warning", "unknown", "note", "good"][self as usize]
     }
 }
 

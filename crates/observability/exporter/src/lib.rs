@@ -429,7 +429,7 @@ impl Exporter {
             text.gauge("kafka_server_kafkaserver_brokerstate", "State: 1 starting, 3 running, 6 stopping")
                 .value(state);
             text.gauge(
-                "ottla_broker_aside",
+                "ottla_broker_self_fenced",
                 "1 while the broker is isolated, and sends its clients elsewhere",
             )
             .value(u8::from(broker.replicas.is_aside()));

@@ -16,11 +16,13 @@ const OF_DIRS: [OfDir; 10] = [
     ("scrub_progress_ratio", "Verified fraction of the latest scrub pass", |dir| Some(dir.scrub_progress)),
     ("scrubbed_bytes_total", "Bytes that the scrub has verified", |dir| Some(dir.scrubbed_bytes as f64)),
     ("scrub_passes_total", "Passes that the scrub has completed", |dir| Some(dir.scrub_passes as f64)),
-    ("background_rest_seconds_total", "Time that background I/O was throttled", |dir| {
+    ("background_throttle_seconds_total", "Time that background I/O was throttled", |dir| {
         Some(dir.rested_seconds)
     }),
-    ("damage_found_total", "Corrupt ranges that were found", |dir| Some(dir.damage_found as f64)),
-    ("damage_repaired_total", "Corrupt ranges that were repaired", |dir| Some(dir.damage_repaired as f64)),
+    ("corruption_found_total", "Corrupt ranges that were found", |dir| Some(dir.damage_found as f64)),
+    ("corruption_repaired_total", "Corrupt ranges that were repaired", |dir| {
+        Some(dir.damage_repaired as f64)
+    }),
 ];
 
 pub(crate) fn write_flushes(text: &mut Text, flushes: &Timings) {
@@ -51,7 +53,7 @@ pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
         }
     }
     write_slow_calls(text, &dirs);
-    text.gauge("ottla_replicas_damaged", "Replicas with corrupt batches that are not repaired yet")
+    text.gauge("ottla_replicas_corrupt", "Replicas with corrupt batches that are not repaired yet")
         .value(dirs.iter().map(|dir| dir.damaged_replicas).sum::<usize>());
 }
 

@@ -42,11 +42,11 @@ const MEASURES: [Measure; 8] = [
     ("kafka_server_brokertopicmetrics_remotelogsizebytes", "Bytes of remote segments", |of| of.remote.bytes),
     ("kafka_server_brokertopicmetrics_remotelogmetadatacount", "Remote segments", |of| of.remote.segments),
     (
-        "ottla_remote_oldest_uncopied_record_age_seconds",
+        "ottla_remote_oldest_pending_record_age_seconds",
         "Time for which the oldest record has been waiting for its upload",
         |of| of.uncopied_ms.unsigned_abs() / 1000,
     ),
-    ("ottla_remote_copy_behind_seconds", "Time for which an upload has been continuously due", |of| {
+    ("ottla_remote_upload_lag_seconds", "Time for which an upload has been continuously due", |of| {
         of.behind_ms.unsigned_abs() / 1000
     }),
 ];
@@ -78,7 +78,7 @@ pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
     write_reader(text, counts);
     let bucket = tiering.bucket();
     text.gauge("ottla_remote_upload_bytes", "Memory that uploads have reserved").value(bucket.upload_bytes());
-    text.counter("ottla_remote_repeated_writes_total", "Retried uploads of parts and objects")
+    text.counter("ottla_remote_retried_writes_total", "Retried uploads of parts and objects")
         .value(bucket.repeated_writes());
 }
 
@@ -89,7 +89,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         ("ottla_remote_deleted_topics", "Deleted topics in their grace period", &counts.deleted_topics),
         ("ottla_remote_orphaned_topics", "Missing or untiered topics with objects", &counts.orphaned_topics),
         (
-            "ottla_remote_held_partitions",
+            "ottla_remote_pending_leaders",
             "Pending leaders that have not compared their log with remote storage yet",
             &counts.held_partitions,
         ),
@@ -97,7 +97,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         ("ottla_remote_running_reads", "Downloads in progress", &counts.running_reads),
         ("ottla_remote_not_owner", "1 if this cluster does not own the bucket", &counts.not_owner),
         (
-            "ottla_remote_deletions_held",
+            "ottla_remote_deletions_suspended",
             "1 if deletions are suspended because of a cloned disk or rolled-back metadata",
             &counts.deletions_held,
         ),
@@ -128,7 +128,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         ),
         ("ottla_remote_cache_hits_total", "Remote reads from the cache", &counts.cache_hits),
         ("ottla_remote_cache_misses_total", "Remote reads that needed a download", &counts.cache_misses),
-        ("ottla_remote_damaged_objects_total", "Objects found missing or corrupt", &counts.damaged),
+        ("ottla_remote_corrupt_objects_total", "Objects found missing or corrupt", &counts.damaged),
         (
             "ottla_remote_throttled_fetches_total",
             "Remote reads above the fetch quota",

@@ -181,7 +181,7 @@ fn report_start(parts: &RegistryParts, listener: &TcpListener) {
         (Err(why), _) => warn!("No client can authenticate to the schema registry. {why}"),
         (Ok([Entrance::Open]), Some(name)) => warn!(
             "The schema registry does not authenticate clients, because the listener in \
-             ottla.schema.registry.login.listener={name} does not"
+             ottla.schema.registry.authentication.listener={name} does not"
         ),
         (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!(

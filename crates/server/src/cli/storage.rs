@@ -26,7 +26,7 @@ pub enum Storage {
     ///
     /// Run it instead of format, on empty log directories. The new cluster becomes the bucket's owner.
     ///
-    /// All brokers of the old cluster must be permanently stopped, except with --drill or --dry-run.
+    /// All brokers of the old cluster must be permanently stopped, except with --test or --dry-run.
     Restore(RestoreArgs),
 }
 
@@ -92,10 +92,10 @@ pub struct RestoreArgs {
     /// Creates a cluster for a restore test, which can never write to the bucket. The old cluster may keep
     /// running
     #[arg(long)]
-    pub drill: bool,
+    pub test: bool,
     /// Restores what it can, even if some objects are corrupt or missing
     #[arg(long)]
-    pub accept_damage: bool,
+    pub accept_corruption: bool,
     /// Restores even if this node's settings protect the data less than those of the lost cluster
     #[arg(long)]
     pub accept_settings: bool,
@@ -104,7 +104,7 @@ pub struct RestoreArgs {
     #[arg(long)]
     pub kafka_is_stopped: bool,
     /// Lets a restore test read deleted topics and records that are still in the bucket
-    #[arg(long, requires = "drill")]
+    #[arg(long, requires = "test")]
     pub with_deleted: bool,
 }
 

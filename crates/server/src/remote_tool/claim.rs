@@ -8,7 +8,7 @@ use ottla_tiered_manager::owner::Takeover;
 /// generation, which resumes its deletions if they were suspended.
 pub(super) async fn run(bucket: &Bucket, identity: Identity) -> Result<String, String> {
     if is_drill(&identity.cluster_id) {
-        return Err("a restore test cannot own a bucket. Restore again without --drill".to_owned());
+        return Err("a restore test cannot own a bucket. Restore again without --test".to_owned());
     }
     let takeover = Takeover::begin(bucket).await?;
     if takeover.claims().generation_of(&identity).is_err() {

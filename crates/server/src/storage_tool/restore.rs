@@ -64,7 +64,7 @@ fn restore(
         true => read()?,
         false => ownership::take(&runtime, &bucket, args, incarnation, &read)?,
     };
-    if args.drill {
+    if args.test {
         plan.set_cluster_id(drill_id(random_id(rng)));
     }
 
@@ -86,7 +86,7 @@ fn restore(
     if args.dry_run {
         return Ok(format!("{summary}This was a dry run: nothing was written.\n"));
     }
-    if !args.drill {
+    if !args.test {
         runtime.block_on(plan.store_positions(&bucket, &target))?;
         runtime.block_on(plan.store_ceilings(&bucket))?;
     }
@@ -98,7 +98,7 @@ fn restore(
     };
     write(&plan, &target, &quorum, &claim.stages(), &ids, clock, &download)?;
     claim.finish()?;
-    let kind = if args.drill { " as a test, which never writes to the bucket" } else { "" };
+    let kind = if args.test { " as a test, which never writes to the bucket" } else { "" };
     let next = if target.others.is_empty() { "" } else { ", then add the other nodes" };
     Ok(format!("{summary}Node {} is restored{kind}. Start it{next}.\n", config.node_id))
 }
@@ -125,7 +125,7 @@ fn open_bucket(args: &RestoreArgs, config: &BrokerConfig) -> Result<(Runtime, Bu
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
     let bucket = Bucket::open(store).map_err(|error| error.to_string())?;
-    Ok((runtime, if args.dry_run || args.drill { bucket.read_only() } else { bucket }))
+    Ok((runtime, if args.dry_run || args.test { bucket.read_only() } else { bucket }))
 }
 
 /// Reads the restore plan from the bucket. Fails on corruption or weaker settings, unless the operator has
@@ -155,12 +155,12 @@ fn read_plan(
             risks.join("\n  ")
         ));
     }
-    if plan.damage().is_empty() || args.accept_damage {
+    if plan.damage().is_empty() || args.accept_corruption {
         return Ok(plan);
     }
     Err(format!(
         "the bucket has corrupt or missing objects, so nothing was restored:\n  {}\nPut intact copies of \
-         these objects back, or restore the rest with --accept-damage",
+         these objects back, or restore the rest with --accept-corruption",
         plan.damage().join("\n  ")
     ))
 }

@@ -83,7 +83,7 @@ impl Deliveries {
     /// Notifies the monitoring task of new metadata. The task is started once `__share_group_state` exists.
     pub(crate) fn wake_survey(self: &Arc<Self>) {
         if self.parts.replicas.image().topic(SHARE_STATE_TOPIC).is_some() {
-            let start = || Task::start_on(&self.parts.runtime, "share-survey", self.clone().run_survey());
+            let start = || Task::start_on(&self.parts.runtime, "share-stats", self.clone().run_survey());
             self.survey.task.get_or_init(start);
             self.survey.changed.notify_one();
         }

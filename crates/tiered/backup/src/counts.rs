@@ -19,6 +19,6 @@ impl Source for BackupCounts {
         text.gauge("ottla_backup_timestamp_seconds", help).value(self.complete_at.get() as f64 / 1000.0);
         text.counter("ottla_backup_errors_total", "Backups that have failed").value(self.errors.get());
         let help = "Backup objects that were corrupt when they were read back";
-        text.counter("ottla_backup_damaged_objects_total", help).value(self.damaged.get());
+        text.counter("ottla_backup_corrupt_objects_total", help).value(self.damaged.get());
     }
 }

@@ -106,7 +106,7 @@ impl Cause {
             }
             Self::Changed => CHECK_DAMAGE,
             Self::Exists => "Try again",
-            Self::ReadOnly => "Restore the cluster without --drill if it must write",
+            Self::ReadOnly => "Restore the cluster without --test if it must write",
             Self::Io(_) => CHECK_DIRECTORY,
             Self::NoRoot => "Mount its file system, or create it with mkdir if the store is new",
             Self::Timeout(_) => "Check the store and the network, or raise ottla.remote.request.timeout.ms",

@@ -27,7 +27,7 @@ pub const MAX_OBJECT_BYTES: u64 = 64 << 10;
 
 /// Prefix of the cluster id of a restore test. These characters encode exactly nine bytes in Base64, so the
 /// id is still a valid UUID.
-const DRILL: &str = "ottla-drill-";
+const DRILL: &str = "ottla-rtest-";
 
 /// Number of a claim. The first one is 1.
 pub type Generation = u32;

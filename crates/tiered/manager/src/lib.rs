@@ -148,8 +148,8 @@ impl Tiering {
             stop: watch::Sender::new(false),
         });
         let tasks = vec![
-            Task::start("tiered-copies", driver::run(shared.clone(), reader)),
-            Task::start("tiered-held", repair::held::run(shared.clone(), backups)),
+            Task::start("tiered-uploads", driver::run(shared.clone(), reader)),
+            Task::start("tiered-pending-leaders", repair::held::run(shared.clone(), backups)),
             Task::start("tiered-metadata", run_beside_driver(shared.clone())),
             Task::start("tiered-owner", run_as_owner(shared.clone())),
         ];
@@ -244,7 +244,7 @@ async fn run_beside_driver(shared: Arc<JobContext>) {
 /// test does none of this.
 async fn run_as_owner(shared: Arc<JobContext>) {
     if shared.owner.is_drill() {
-        info!("This cluster is a restore test (--drill). It reads {}, and never writes there", shared.bucket);
+        info!("This cluster is a restore test (--test). It reads {}, and never writes there", shared.bucket);
         return shared.stopped().await;
     }
     let JobContext { owner, bucket, image, metadata, replicas, counts, clock, .. } = &*shared;

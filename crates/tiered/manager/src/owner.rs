@@ -37,7 +37,7 @@ const MAX_WAIT: Duration = Duration::from_secs(90);
 
 /// The reason given while two processes write the same heartbeat.
 const CLONED: &str = "two processes run from clones of this broker's disk. Stop the clone. For a test, use \
-                      ottla storage restore --drill";
+                      ottla storage restore --test";
 
 /// The reason given while the bucket has a hold object, which suspends deletions.
 const WENT_BACK: &str = "the cluster's metadata was rolled back, and has lost config changes. \

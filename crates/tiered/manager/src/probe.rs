@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::debug;
 
 /// Content of the probe's object.
-const TEXT: &[u8] = b"Ottla has tried this store after a failed copy. The object can be deleted.\n";
+const TEXT: &[u8] = b"Ottla has tried this store after a failed upload. The object can be deleted.\n";
 
 /// This broker's test of the store.
 pub(crate) struct Probe {

@@ -50,7 +50,7 @@ pub(super) fn tally(groups: &[Group]) -> String {
 pub(super) fn objects(findings: &[Finding], program: &str) -> Value {
     Value::from_iter(findings.iter().map(|it| {
         let remedy = remedy(it, program);
-        json!({ "severity": it.severity.name(), "kind": it.kind, "fact": it.fact, "remedy": remedy })
+        json!({ "severity": it.severity.name(), "kind": it.kind, "evidence": it.fact, "remedy": remedy })
     }))
 }
 

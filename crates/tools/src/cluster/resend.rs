@@ -128,7 +128,7 @@ fn report(outcome: &Outcome, total: usize, again: bool, output: &mut Output) {
         json!({
             "found": total, "sent": outcome.sent, "left": outcome.left,
             "complete": outcome.rest.is_none() && outcome.error.is_none(),
-            "rest": outcome.rest.as_ref().map(ToString::to_string), "errors": Value::from(errors),
+            "remaining": outcome.rest.as_ref().map(ToString::to_string), "errors": Value::from(errors),
         })
     });
 }

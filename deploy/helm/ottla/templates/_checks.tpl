@@ -1,4 +1,4 @@
-{{/* Refuses values that the schema cannot judge. */}}
+{{/* Refuses values that the schema cannot validate. */}}
 {{- define "ottla.checks" -}}
 {{- $name := include "ottla.name" . }}
 {{- if or (gt (len $name) 40) (not (regexMatch "^[a-z][a-z0-9-]*$" $name)) }}
@@ -24,7 +24,7 @@
     {{- fail "Clients would get the rights of nodes. Use different Secrets for sasl.usersSecretName and sasl.nodesSecretName." }}
   {{- end }}
   {{- if and .acls.enabled (not .sasl.nodesSecretName) }}
-    {{- fail "acls.enabled needs logins. Set sasl.usersSecretName and sasl.nodesSecretName." }}
+    {{- fail "acls.enabled needs authentication. Set sasl.usersSecretName and sasl.nodesSecretName." }}
   {{- end }}
   {{- if and .tls.requireClientCertificates (not .tls.secretName) }}
     {{- fail "tls.requireClientCertificates needs TLS. Set tls.secretName." }}

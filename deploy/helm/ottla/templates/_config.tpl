@@ -5,7 +5,7 @@ ssl.truststore.type=PEM
 ssl.truststore.location=/secrets/tls/ca.crt
 {{- end }}
 
-{{/* Keys that `config` cannot set. The start script adds those that differ between pods. */}}
+{{/* Settings that `config` cannot set. The start script adds those that differ between pods. */}}
 {{- define "ottla.ownProperties" -}}
 {{- $protocol := include "ottla.protocol" . }}
 {{- $voters := list }}
@@ -82,10 +82,10 @@ ottla.remote.storage.url={{ . }}
   {{- $_ := set $keys . $inSync }}
 {{- end }}
 {{- if and (eq (include "ottla.protocol" .) "SSL") (not .Values.tls.requireClientCertificates) }}
-  {{- /* Otherwise the console asks for a login because the nodes show certificates, and no visitor has one. */}}
-  {{- $_ := set $keys "ottla.console.login.listener" "CLIENTS" }}
+  {{- /* Otherwise the console asks for a login because the nodes present certificates, and no visitor has one. */}}
+  {{- $_ := set $keys "ottla.console.authentication.listener" "CLIENTS" }}
   {{- if .Values.schemaRegistry.enabled }}
-    {{- $_ := set $keys "ottla.schema.registry.login.listener" "CLIENTS" }}
+    {{- $_ := set $keys "ottla.schema.registry.authentication.listener" "CLIENTS" }}
   {{- end }}
 {{- end }}
 {{- range .Values.env }}

@@ -96,12 +96,12 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 900
-          # A rolling update and the disruption budget wait for this page.
+          # A rolling update and the disruption budget wait for this probe.
           readinessProbe:
             httpGet: {path: /health/in-sync, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
-          # A restart would not help a node that waits for others, so this page ignores them.
+          # A restart would not help a node that waits for others, so this probe ignores them.
           livenessProbe:
             httpGet: {path: /health/live, port: metrics}
             periodSeconds: 10

@@ -1,5 +1,5 @@
 {{- $name := include "ottla.name" . -}}
-# Clients begin here.
+# The bootstrap address for clients.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,7 @@ metadata:
   labels: {{- include "ottla.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # The nodes must find each other while they are not ready: at their start, and after a network cut.
+  # The nodes must find each other while they are not ready: during startup, and after a network partition.
   publishNotReadyAddresses: true
   selector:
     {{- include "ottla.selector" . | nindent 4 }}

@@ -1,4 +1,4 @@
-//! Work for the balancer: brokers join, get cordoned, or die for good.
+//! Creates work for the balancer by adding, cordoning and permanently destroying brokers.
 
 use ottla_balancer_core::{Resource, Setting};
 use ottla_types::{NodeId, TopicPartitionId};
@@ -13,20 +13,21 @@ use crate::{
     world::{End, World},
 };
 
-/// The replication factor. So many brokers always stay.
+/// The replication factor. At least this many brokers always remain.
 const FEWEST: usize = 3;
-/// Highest number of brokers that are not dead.
+/// The maximum number of brokers, not counting destroyed ones.
 const MOST: usize = 6;
-/// Time in microseconds in which the balancer begins to fill a new broker.
+/// Time in microseconds within which the balancer begins to move replicas to a new broker.
 const FIRST_MOVES_US: u64 = 1_000_000;
-/// Time in microseconds in which a host is fenced, and its successor gives up the wait for it.
+/// Time in microseconds within which the balancer's paused host is fenced, and the new host stops waiting for
+/// it.
 const TAKEOVER_US: u64 = 4_000_000;
-/// Time in microseconds in which each partition must get its copies back. After it, the run fails.
+/// Time in microseconds within which every partition must be fully replicated again. Otherwise the run fails.
 const RESTORING_US: u64 = 30_000_000;
-/// Time in microseconds between two looks at the copies.
+/// Time in microseconds between two checks for under-replicated partitions.
 const LOOK_US: u64 = 50_000;
 
-/// Adds, cordons or destroys one broker, if the cluster can bear that.
+/// Adds, cordons or destroys one broker, if the cluster can tolerate that.
 pub(super) fn change(world: &mut World) {
     let mut staying = world.known.brokers.clone();
     staying.retain(|id| !world.nemesis.cordoned.contains(id));
@@ -40,8 +41,8 @@ pub(super) fn change(world: &mut World) {
     }
 }
 
-/// Lets a broker join, and then pauses the balancer's host until another one has taken over its work. Random
-/// pauses are too short for that, because a new host first waits for the absent broker.
+/// Adds a broker, and then pauses the broker that hosts the balancer until another one has taken over. The
+/// random pauses are too short for that, because a new host first waits for the absent broker.
 pub(crate) fn replace_host(world: &mut World) -> Result<(), Violation> {
     join(world);
     run_for(world, FIRST_MOVES_US)?;
@@ -49,8 +50,9 @@ pub(crate) fn replace_host(world: &mut World) -> Result<(), Violation> {
     run_for(world, TAKEOVER_US)
 }
 
-/// Lets a log dir fail, and another broker die. Each partition must get all its copies back while both faults
-/// last. The checks at the end of a run cannot show that, because all log dirs work again by then.
+/// Fails a log directory and destroys another broker, and checks that every partition becomes fully
+/// replicated again while both failures persist. The checks at the end of a run cannot show that, because all
+/// log directories work again by then.
 pub(crate) fn hold_failed_dir(world: &mut World) -> Result<(), Violation> {
     while world.known.brokers.len() < FEWEST + 2 {
         join(world);
@@ -63,7 +65,7 @@ pub(crate) fn hold_failed_dir(world: &mut World) -> Result<(), Violation> {
     for topic in world.oracle.image.topics.iter() {
         lacking.extend(topic.iter().map(|(partition, _)| TopicPartitionId { topic: topic.id, partition }));
     }
-    // The two faults must leave a copy of each partition.
+    // Every partition must have a replica that survives both failures.
     if lacking.iter().any(|tp| lacks_copies(world, *tp)) {
         return Ok(());
     }
@@ -84,8 +86,8 @@ pub(crate) fn hold_failed_dir(world: &mut World) -> Result<(), Violation> {
     wrong("copies-return", format!("a log dir of broker {degraded} is offline, and copies lack in {first:?}"))
 }
 
-/// True if a partition has too few in-sync replicas on working disks, and a replica to copy from. It can lose
-/// all of those if a change of the active controller fences a third broker.
+/// True if a partition has too few in-sync replicas on working disks, but still has a replica to copy from.
+/// It can be left without any such source if a controller failover fences a third broker.
 fn lacks_copies(world: &World, tp: TopicPartitionId) -> bool {
     let works = |id: &&NodeId| world.nodes.get(id).is_some_and(|node| !node.disk.is_offline(tp));
     let partition = world.oracle.image.partition_by_id(tp.topic, tp.partition);
@@ -100,7 +102,8 @@ fn join(world: &mut World) {
     world.add_node(world.nemesis.last_joined, false, true);
 }
 
-/// Sends the setting to all controllers, in the operator's name. It may get lost.
+/// Cordons a broker by sending the config change to all controllers on behalf of the operator. The request
+/// may be lost.
 fn cordon(world: &mut World, id: NodeId) {
     world.nemesis.cordoned.push(id);
     world.trace_line(id, "gets cordoned");
@@ -110,8 +113,8 @@ fn cordon(world: &mut World, id: NodeId) {
     }
 }
 
-/// True if a majority of the voters stays, and each partition of the broker is in sync on another one. Fewer
-/// brokers die than a partition has replicas.
+/// True if the broker can be destroyed: a majority of the voters remains, each of its partitions has another
+/// in-sync replica, and the number of destroyed brokers stays below the replication factor.
 fn may_die(world: &World, id: NodeId) -> bool {
     let lives = |node: &&NodeId| world.nodes.contains_key(node);
     let others = |nodes: &[NodeId]| nodes.iter().filter(lives).filter(|node| **node != id).count();
@@ -121,7 +124,7 @@ fn may_die(world: &World, id: NodeId) -> bool {
         && partitions.all(|it| !it.is_replica(id) || others(&it.isr) > 0)
 }
 
-/// Removes a node with its disk. Messages to it vanish from now on.
+/// Removes a node and its disk permanently. Messages to it are dropped from now on.
 fn destroy(world: &mut World, id: NodeId) {
     world.end(id, End::Killed);
     let node = world.nodes.remove(&id).expect("the known brokers exist");

@@ -1,4 +1,5 @@
-//! Lets replicas compact their logs at different times, so that equal logs get different bytes.
+//! Compacts the replicas of a partition at different times, so that logically equal logs differ in their
+//! bytes.
 
 use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
@@ -24,8 +25,9 @@ fn compact(world: &mut World, id: NodeId, tp: TopicPartitionId, now: Millis) -> 
     let replica = node.broker.as_ref()?.replicas.get(&tp)?;
     let end = node.disk.logs.get(&tp)?.cleanable_end(&replica.partition, now)?;
     let assigned = world.oracle.image.partition_by_id(tp.topic, tp.partition)?;
-    // A run is much shorter than `delete.retention.ms`. It assumes that this time is enough for each replica
-    // in the ISR to sync and compact these records, and for each former replica to delete its log.
+    // A run is much shorter than `delete.retention.ms`, so its expiry is modeled by an assumption: that time
+    // is long enough for every replica in the ISR to sync and compact these records, and for every former
+    // replica to delete its log.
     let has_expired = world.nodes.iter().filter(|(other, _)| **other != id).all(|(other, node)| {
         node.disk.logs.get(&tp).is_none_or(|log| {
             assigned.is_replica(*other) && (!assigned.is_in_sync(*other) || log.cleaned_to >= end)

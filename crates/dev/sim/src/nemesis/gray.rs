@@ -1,4 +1,5 @@
-//! Faults that heartbeats do not show, and the check that the cluster works around a lasting cut (ADR 0048).
+//! Gray failures, which heartbeats to the controller do not reveal, and the check that the cluster works
+//! around a persistent network partition (ADR 0048).
 
 use std::ops::Range;
 
@@ -7,16 +8,16 @@ use ottla_types::{NodeId, OFFSETS_TOPIC};
 use super::isolate;
 use crate::{env::Addr, oracle::Violation, quorum::SESSION_MS, world::World};
 
-/// Longest time in microseconds until the cluster has worked around a cut. After that, the run fails. It is
-/// shorter than `replica.lag.time.max.ms` of these runs.
+/// Time in microseconds within which the cluster must have worked around a network partition. Otherwise the
+/// run fails. It is shorter than the `replica.lag.time.max.ms` of these runs.
 const REACTION_US: u64 = 3 * SESSION_MS.unsigned_abs() * 1000;
 
-/// Time in microseconds in which a coordinator removes all silent members of its classic group.
+/// Time in microseconds within which a coordinator expires all silent members of its classic group.
 const EXPIRY_US: u64 = 2_000_000;
 /// Time in microseconds in which members find a new coordinator, join, and commit offsets.
 const REJOINING_US: u64 = 4_000_000;
 
-/// Keeps one other broker, or all others, from a broker's port. Returns those brokers.
+/// Makes a broker's port unreachable for one or all of the other brokers, and returns those brokers.
 pub(super) fn close_port(world: &mut World, node: NodeId) -> Vec<NodeId> {
     let mut others: Vec<NodeId> =
         world.known.brokers.iter().copied().filter(|other| *other != node).collect();
@@ -28,7 +29,8 @@ pub(super) fn close_port(world: &mut World, node: NodeId) -> Vec<NodeId> {
     others
 }
 
-/// Causes one fault in a healthy cluster, and keeps it until the cluster has worked around it.
+/// Isolates one broker of a healthy cluster or blocks its port, and waits until the cluster has worked around
+/// that.
 pub(crate) fn hold_one_cut(world: &mut World) -> Result<(), Violation> {
     run_for(world, 500_000)?;
     let victim = world.known.brokers[world.rng.index(world.known.brokers.len())];
@@ -50,10 +52,12 @@ pub(crate) fn hold_one_cut(world: &mut World) -> Result<(), Violation> {
     })
 }
 
-/// Cuts a group's coordinator off until its successor has taken commits. Other clients still reach it.
+/// Isolates a group's coordinator from the other nodes until its successor has accepted offset commits.
+/// Clients outside the group can still reach the old coordinator, which tests whether it serves stale
+/// offsets.
 ///
-/// The members leave first. Otherwise the old coordinator would have records that never commit, and would
-/// answer no read. So random faults rarely let it answer from an old state.
+/// The members are expired first. Otherwise the old coordinator would have written records that never commit,
+/// and would not respond to any read. That is also why random faults rarely make it respond from stale state.
 pub(crate) fn replace_coordinator(
     world: &mut World,
     group: &str,

@@ -1,13 +1,15 @@
-//! Keeps the metadata on a majority of the voters, while disks get lost and voters change.
+//! Limits fault injection so that a majority of the voters always has the metadata, even though disks are
+//! lost and the voter set changes.
 //!
-//! One controller at a time lacks its disk. That controller is never one of fewer than three voters.
+//! At most one controller at a time is without its disk, and never one that is part of a quorum of fewer than
+//! three voters.
 
 use ottla_raft::VoterChange;
 use ottla_types::NodeId;
 
 use crate::{quorum::Controller, world::World};
 
-/// Lowest number of voters that can do without one disk.
+/// The smallest number of voters that can tolerate the loss of one disk.
 const FEWEST_VOTERS: usize = 3;
 
 /// True if the quorum keeps a majority without this node's disk.
@@ -17,7 +19,8 @@ pub(super) fn is_dispensable(world: &World, node: NodeId) -> bool {
         || (!world.nemesis.needed.contains(&node) && controllers.iter().all(|id| has_disk(world, *id)))
 }
 
-/// Notes a change that arrives at a controller. False if it must be dropped, because it costs the majority.
+/// Records a voter change that arrives at a controller. Returns false if the change must be dropped, because
+/// no majority of the new voters would have the metadata.
 pub(crate) fn admit_change(world: &mut World, to: NodeId, change: &VoterChange) -> bool {
     let Some(leader) = running(world, to).filter(|it| it.is_active()) else { return true };
     let mut voters = leader.voters();
@@ -36,7 +39,8 @@ pub(crate) fn admit_change(world: &mut World, to: NodeId, change: &VoterChange) 
     is_safe
 }
 
-/// Frees the needed disks once all controllers know enough voters, and no removal can still take effect.
+/// Allows the protected controllers to lose their disks again, once all controllers know of at least three
+/// voters and no removal can still take effect.
 pub(super) fn review(world: &mut World) {
     let all = || world.known.controllers.iter().map(|id| running(world, *id));
     let Some(leader) = all().flatten().find(|it| it.is_active() && it.has_answered_all()) else { return };
@@ -49,7 +53,7 @@ fn running(world: &World, id: NodeId) -> Option<&Controller> {
     world.nodes.get(&id)?.controller.as_ref()
 }
 
-/// True if a controller has its first disk, or has returned with a new one.
+/// True if a controller still has its original disk, or has fully rejoined the quorum with a new one.
 fn has_disk(world: &World, id: NodeId) -> bool {
     world.nodes.get(&id).is_some_and(|node| node.disk.quorum.replacements == 0)
         || running(world, id).is_some_and(|it| it.has_returned(id))

@@ -1,4 +1,4 @@
-//! Damages stored batches.
+//! Injects bit rot into stored batches, but only where another replica has an intact copy.
 
 use ottla_metadata::Partition;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
@@ -9,7 +9,7 @@ use crate::{
     world::World,
 };
 
-/// Damages batches on some replicas of the node's partitions.
+/// Corrupts batches on some replicas of the node's partitions.
 pub(super) fn rot(world: &mut World, node: NodeId) {
     let tps: Vec<_> = world.nodes[&node].disk.logs.keys().copied().collect();
     for tp in tps {
@@ -26,13 +26,13 @@ pub(super) fn rot(world: &mut World, node: NodeId) {
     }
 }
 
-/// True if any log has a damaged batch.
+/// True if any log has a corrupt batch.
 pub(crate) fn has_damage(world: &World) -> bool {
     world.nodes.values().flat_map(|node| node.disk.logs.values()).any(|log| !log.damage.is_empty())
 }
 
-/// True if the corrupt batch that ends at `last` can be replaced in place. Compaction prevents that as soon
-/// as one replica has other bytes, because a repair uses the first copy that it gets.
+/// True if the corrupt batch that ends at `last` can be replaced in place. That is no longer possible once
+/// compaction has left different bytes on any replica, because a repair uses the first copy that it receives.
 pub(crate) fn is_repairable(world: &World, tp: TopicPartitionId, log: &Log, last: Offset) -> bool {
     let logs = world.nodes.values().filter_map(|node| node.disk.logs.get(&tp));
     let mut copies =
@@ -41,8 +41,8 @@ pub(crate) fn is_repairable(world: &World, tp: TopicPartitionId, log: &Log, last
     log.damage[&last].is_writable && copies.all(|copy| Some(&copy.stored) == own)
 }
 
-/// True if `node` is being added, and lacks the latest metadata. Its log may then be from an earlier
-/// assignment, and is deleted when the broker learns that this assignment has ended.
+/// True if `node` is being added as a replica and has stale metadata. Its log may then be left over from an
+/// earlier assignment, and will be deleted when the broker learns that this assignment has ended.
 fn may_miss_its_removal(world: &World, node: NodeId, tp: TopicPartitionId, partition: &Partition) -> bool {
     let broker = world.nodes[&node].broker.as_ref();
     let known = broker.and_then(|it| it.image.partition_by_id(tp.topic, tp.partition));
@@ -50,7 +50,7 @@ fn may_miss_its_removal(world: &World, node: NodeId, tp: TopicPartitionId, parti
         && known.is_none_or(|it| it.partition_epoch != partition.partition_epoch)
 }
 
-/// Damages a committed batch, if another replica has a healthy and synced copy.
+/// Corrupts a committed batch, provided that another replica has an intact copy that is synced to disk.
 fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &Partition) -> Option<()> {
     let log = world.nodes.get(&victim)?.disk.logs.get(&tp)?;
     let mut committed = log.read(log.local_start(), log.high_watermark(), usize::MAX);
@@ -60,7 +60,8 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
         return None;
     }
     let entry = log.entry(last)?;
-    // Only old records rot. A start takes damage behind the recovery point for a torn end.
+    // Only old records suffer bit rot, so sync the batch first. Recovery at startup would treat corruption
+    // after the recovery point as a torn write.
     for log in world.nodes.values_mut().filter_map(|node| node.disk.logs.get_mut(&tp)) {
         log.sync_to(last + 1);
     }
@@ -70,8 +71,8 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
     let mut others = others.filter(|node| !may_miss_its_removal(world, **node, tp, partition));
     others.find(|node| {
         world.nodes[*node].disk.logs.get(&tp).is_some_and(|log| {
-            // A replica that is about to start over does not count. Neither does a log that a start may cut:
-            // after a power cut, it can have a gap until the broker opens it.
+            // A replica that is about to resync does not count as an intact copy. Neither does a log that may
+            // be truncated at startup: after a power failure, it can have a gap until the broker opens it.
             let stays = log
                 .damage
                 .iter()
@@ -82,7 +83,7 @@ fn damage(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition: &P
         })
     })?;
     let replica = world.nodes[&victim].broker.as_ref().and_then(|it| it.replicas.get(&tp));
-    // The report of a stopped leader may still be on its way.
+    // If the leader is stopped, the report that it sent may still be in flight.
     let follows_scrub = world.nodes[&victim].disk.logs[&tp].is_scrubbed
         && replica.map_or(partition.leader == victim && partition.awaits_sync(), |it| {
             it.partition.awaited_sync().is_some()

@@ -1,10 +1,12 @@
-//! Checks of the balancer. They read the committed metadata, and use no rule of `ottla-balancer-core`.
+//! Checks of the balancer. They read only the committed metadata, and share no logic with
+//! `ottla-balancer-core`.
 //!
-//! - No reassignment takes an in-sync set below `min.insync.replicas`, or changes the replication factor.
-//! - After the faults, dead and cordoned brokers get empty. The others get even numbers of replicas and
-//!   leaders within each rack. Each partition is in as many racks as it can be.
-//! - The throttles go. Only a dead broker may keep its rates, because no client can read them.
-//! - The balancer then sends nothing for [`QUIET_MS`].
+//! - No reassignment shrinks the ISR below `min.insync.replicas` or changes the replication factor.
+//! - After the faults have ended, dead and cordoned brokers are drained. Within each rack, the other brokers
+//!   end up with even numbers of replicas and leaders. Each partition spans as many racks as possible.
+//! - All throttles are removed. Only a dead broker may keep its throttle rates, because no client can read
+//!   them.
+//! - The balancer then sends no request for [`QUIET_MS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,19 +16,19 @@ use ottla_types::{Millis, NodeId, TopicPartitionId};
 use super::{Cause, Oracle, Violation, unless, wrong};
 use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk, variant::Variant};
 
-/// Time without a request after which the balancer has stopped. Its longest rest is 60 intervals.
+/// Time without a request after which the balancer is considered finished. Its longest pause is 60 intervals.
 const QUIET_MS: i64 = 70 * INTERVAL_MS;
 
-/// Numbers of the checked events of the balancer.
+/// How often each kind of checked balancer event occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BalanceCounts {
     /// Reassignments that balancers have requested.
     pub moves: usize,
-    /// Requests that came from another host than the one before.
+    /// How often requests came from a different broker than the previous ones.
     pub takeovers: usize,
     /// Brokers that were cordoned at the end.
     pub cordoned: usize,
-    /// Brokers that died for good.
+    /// Brokers that were permanently destroyed.
     pub dead: usize,
 }
 
@@ -35,12 +37,12 @@ pub(crate) struct Balance {
     moves: usize,
     takeovers: usize,
     pub(crate) dead: BTreeSet<NodeId>,
-    /// The host and the true time of the last requests.
+    /// The broker that sent the latest requests, and the true time at which it did.
     last: Option<(NodeId, Millis)>,
 }
 
 impl Balance {
-    /// Notes the requests of one step, among them so many `moves`.
+    /// Records that the balancer on `host` sent requests in this step, `moves` of which are reassignments.
     pub(super) fn sent(&mut self, now: Millis, host: NodeId, moves: usize) {
         self.moves += moves;
         let before = self.last.replace((host, now));
@@ -109,7 +111,8 @@ impl Oracle {
         unless("balancer-stops", busy.map(|(host, at)| format!("node {host} still sent requests at {at:?}")))
     }
 
-    /// Notes that a node is gone with its disk. For the durability, this counts like a power cut of one node.
+    /// Records that a node and its disk are permanently gone. The durability checks treat this like a power
+    /// failure of that one node.
     pub(crate) fn died(&mut self, node: NodeId, disk: &Disk) {
         self.balance.dead.insert(node);
         self.damaged.insert(node);
@@ -143,12 +146,12 @@ impl Oracle {
     }
 }
 
-/// True if `node` has a replica that no cancellation has given up.
+/// True if `node` is a replica, and not one that a canceled reassignment was adding.
 fn stays(partition: &Partition, node: NodeId) -> bool {
     partition.is_replica(node) && !(partition.is_cancelled() && partition.adding_replicas.contains(&node))
 }
 
-/// Returns the number of replicas that stay.
+/// Returns the replication factor, not counting the replicas that are being removed.
 fn factor(partition: &Partition) -> usize {
     partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count()
 }

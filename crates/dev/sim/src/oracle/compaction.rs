@@ -12,10 +12,11 @@ use crate::log::{Batch, Entry, Log, Payload};
 type Record<'a> = (Offset, &'a Bytes, Option<&'a Bytes>);
 
 impl Oracle {
-    /// Checks the log of a new leader or member of the ISR, which has received batches from differently
-    /// compacted logs.
+    /// Checks that the log of a new leader or ISR member still has the last value of each key, although its
+    /// batches may come from replicas that were compacted to different degrees.
     ///
-    /// An allowed loss may take a record that has replaced an older one, and then takes both.
+    /// The check is skipped after an allowed loss, because losing a record also loses the older one that
+    /// compaction has removed in its favor.
     pub(super) fn keeps_last_values(
         &self,
         node: NodeId,
@@ -41,10 +42,11 @@ impl Oracle {
     }
 }
 
-/// True if compaction has removed the whole batch of exactly this record from `log`.
+/// True if `log` had exactly this record, and compaction has removed its whole batch.
 ///
-/// A leader that was filled from such a log does not know the epochs whose batches are all gone. It tells a
-/// follower whose log ends in one of them to truncate (KIP-279). The follower then copies the later values.
+/// A leader that replicated such a log does not know the epochs whose batches are all gone, so it tells a
+/// follower whose log ends in one of those epochs to truncate (KIP-279). The follower then fetches the later
+/// values.
 pub(super) fn has_removed(log: &Log, (offset, entry): (Offset, Entry)) -> bool {
     log.batch_at(offset).is_some_and(|batch| batch.is_removed() && batch.entry(offset) == Some(entry))
 }
@@ -54,8 +56,8 @@ pub(crate) fn stored_values(log: &Log) -> [Vec<Offset>; 2] {
     last_values(&log.read(log.start(), log.end(), usize::MAX), Batch::stored_offsets)
 }
 
-/// Returns the offsets of the last committed value of each key, and those of records in open transactions.
-/// Only the records that `offsets` returns for a batch exist.
+/// Returns the offsets of the last committed value of each key, and the offsets of the records in open
+/// transactions. `offsets` selects which records of a batch are considered.
 fn last_values(batches: &[Batch], offsets: impl Fn(&Batch) -> Vec<Offset>) -> [Vec<Offset>; 2] {
     let mut committed: Vec<Record<'_>> = Vec::new();
     let mut open: BTreeMap<i64, Vec<Record<'_>>> = BTreeMap::new();
@@ -101,7 +103,7 @@ mod tests {
     const TP: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
     const RECORD: Entry = Entry { leader_epoch: 3, content: 7, index: 0 };
 
-    /// Returns a log that has [`RECORD`] at offset 0, in this form.
+    /// Returns a log that has [`RECORD`] at offset 0, in the given state of compaction.
     fn log(stored: Stored) -> Log {
         let facts = unplaced((-1, -1, -1), 1, Millis(0));
         let batch = Batch::new(facts, TP, RECORD.content, Arc::new(Payload::Values(vec![1])));

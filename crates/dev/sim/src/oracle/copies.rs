@@ -1,5 +1,6 @@
-//! Checks of mirrored topics within one cluster: clients write only in writable epochs, and leaders remove
-//! only the records that the operator has given up. `pair/checks.rs` compares the two clusters.
+//! Checks of mirror topics within one cluster: clients write only in leader epochs in which the topic is
+//! writable, and leaders truncate only records that the operator has agreed to discard. `pair/checks.rs`
+//! compares the two clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,26 +20,29 @@ use crate::{
 pub(super) struct Copies {
     /// The leader epochs in which the metadata has allowed writes.
     pub(super) writable: BTreeSet<LeaderEpoch>,
-    /// Those in which the topic was starting, and took the markers of its last transactions.
+    /// The leader epochs in which the topic was in the state `Starting`, where it still accepts the markers
+    /// of its last transactions.
     starting: BTreeSet<LeaderEpoch>,
-    /// The first offset and the highest epoch of each consent that the operator has sent.
+    /// The first offset and the highest leader epoch of each truncation that the operator has approved.
     consents: Vec<(Offset, LeaderEpoch)>,
-    /// Records that a leader has removed with consent. They count as not committed, although a later leader
-    /// may still have them below its high watermark.
+    /// Records that a leader has truncated with the operator's approval. They no longer count as committed,
+    /// although a later leader may still have them below its high watermark.
     released: Vec<(Offset, Entry)>,
-    /// The contents of the batches that have come from the source. The source has checked their sequences.
+    /// The content ids of the batches that were fetched from the source cluster, whose oracle has already
+    /// checked their sequence numbers.
     pub(super) copied: BTreeSet<u64>,
     /// The first leader that has fetched each batch from the source, by base offset and leader epoch.
     fetched_by: BTreeMap<(Offset, LeaderEpoch), NodeId>,
-    /// Offsets without a record that have come from the source. It has checked their loss.
+    /// Gaps that were mirrored from the source cluster, whose oracle has already checked the loss of those
+    /// records.
     pub(super) gaps: BTreeSet<Offset>,
 }
 
 impl History {
     /// True if this record has come from the source, and the leader of `epoch` has committed it.
     ///
-    /// A replica that is ahead of a new leader is told to truncate. Before it does, that leader can fetch the
-    /// same records, and commit them without this replica.
+    /// A replica that is ahead of a new leader is told to truncate. Before it does so, that leader can fetch
+    /// the same records from the source again and commit them without this replica.
     pub(super) fn is_fetched_in(&self, epoch: LeaderEpoch, (offset, entry): (Offset, Entry)) -> bool {
         self.copies.copied.contains(&entry.content)
             && self.committed.get(offset as usize) == Some(&(entry, epoch))
@@ -46,14 +50,15 @@ impl History {
 
     /// True if the topic was read-only between the committed record at `offset` and this leader epoch.
     ///
-    /// A real producer gives up its batches then, because the error is not retriable. Ours keeps trying.
+    /// A real producer would have dropped its batches in that period, because the error is not retriable. The
+    /// simulated producer keeps retrying.
     pub(super) fn was_read_only_since(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
         let written = self.committed.get(offset as usize).map(|(entry, _)| entry.leader_epoch);
         written
             .is_some_and(|written| self.copies.starting.iter().any(|start| (written..epoch).contains(start)))
     }
 
-    /// Returns a high watermark without the released records at its end.
+    /// Lowers the high watermark `end` to exclude any `released` records directly below it.
     pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
         let released = &self.copies.released;
         while !released.is_empty() && released.contains(&(end - 1, log.entry(end - 1).unwrap_or(Entry::GAP)))
@@ -81,7 +86,8 @@ impl History {
 
     fn release(&mut self, removed: &[(Offset, Entry)]) {
         let Some(&(from, _)) = removed.first() else { return };
-        // A replaced leader may truncate when its successors have long committed other records.
+        // A deposed leader may truncate long after its successors have committed other records at these
+        // offsets.
         let mut committed = (0..).zip(&self.committed).skip(from as usize);
         if committed.all(|(offset, (entry, _))| removed.contains(&(offset, *entry))) {
             self.committed.truncate(from as usize);
@@ -133,7 +139,7 @@ impl Oracle {
         }
     }
 
-    /// Notes that the operator gives up the records from `offset` on, up to this leader epoch.
+    /// Records that the operator agrees to discard the records from `offset` on, up to this leader epoch.
     pub(crate) fn consents(&mut self, tp: TopicPartitionId, offset: Offset, epoch: LeaderEpoch) {
         self.partitions.entry(tp).or_default().copies.consents.push((offset, epoch));
     }
@@ -166,7 +172,8 @@ impl Oracle {
                     wrong("cuts-need-consent", format!("{tp:?}: node {node} removes {record:?}"))?;
                 }
                 history.release(removed);
-                // A copy can begin at the start of its source without a batch.
+                // A mirrored partition can jump to the source's log start offset before it has fetched any
+                // batch.
                 history.copies.gaps.extend(0..disks.log(node, tp).map_or(0, Log::start));
             }
         }
@@ -182,7 +189,7 @@ impl Oracle {
         present.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// Returns the number of allowed losses of a partition that may have taken synced records.
+    /// Returns the number of allowed losses in a partition that may have included synced records.
     pub(crate) fn synced_losses(&self, topic: &str, partition: i32) -> usize {
         let is_possible =
             self.variant.unclean || self.variant.replaces_disks || self.variant.ends_recovery_wait;
@@ -190,8 +197,9 @@ impl Oracle {
         history.map_or(0, |it| if is_possible { it.unclean.epochs.len() } else { 0 })
     }
 
-    /// Returns the last of the [`commits`](Self::commits), unless compaction has removed it from a log. An
-    /// allowed loss has then taken the commit that replaced it, and the group may have no offset at all.
+    /// Returns the last of the [`commits`](Self::commits). Returns `None` if compaction has removed that
+    /// commit from a log and an allowed loss has destroyed the one that replaced it, because the group may
+    /// then have no committed offset at all.
     pub(crate) fn last_commit(&self, index: i32, disks: &Disks<'_>) -> Option<(u64, Offset)> {
         let last = self.commits(index).pop()?;
         let tp = self.id_of(OFFSETS_TOPIC, 0);
@@ -207,8 +215,8 @@ impl Oracle {
         (!is_removed || !has_lost_later).then_some(last)
     }
 
-    /// Returns the commits of the only group in a partition, in the order of their records. Each has the
-    /// content of its batch, and the committed offset.
+    /// Returns the offset commits of the run's only group for partition `index`, in log order. Each consists
+    /// of the content id of its batch and the committed offset.
     pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
         let mut outcomes = BTreeMap::new();
         let mut commits = Vec::new();
@@ -224,7 +232,7 @@ impl Oracle {
     }
 }
 
-/// Returns the offsets for the partition `index` in a batch of `__consumer_offsets`.
+/// Returns the offsets that a batch of `__consumer_offsets` commits for partition `index`.
 fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = Offset> {
     let records = if let Payload::Records(records) = &*batch.payload { &records[..] } else { &[] };
     records.iter().filter_map(move |(key, value)| match Record::decode(key, value.as_deref()) {

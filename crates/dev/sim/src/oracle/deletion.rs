@@ -1,5 +1,5 @@
-//! Checks of deletions: only committed records are deleted, and all in-sync replicas delete them before the
-//! client gets its answer.
+//! Checks of record deletion: only committed records are deleted, and all in-sync replicas have deleted them
+//! before the client gets its DeleteRecords response.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use super::{Disks, Oracle, Violation, partition::History, wrong};
 use crate::log::{Entry, Log};
 
 impl History {
-    /// Returns the offsets of the committed records that a replica has deleted after it missed an election.
+    /// Returns the offsets of the committed records that a replica has deleted while it was unaware of an
+    /// unclean election.
     pub(super) fn committed_deleted_late(&self) -> BTreeSet<Offset> {
         let is_committed = |(offset, entry): &&(Offset, Entry)| {
             usize::try_from(*offset)
@@ -67,7 +68,7 @@ impl Oracle {
         }
         let committed = Offset::try_from(history.len()).expect("few");
         if to > committed {
-            // A follower keeps the records that an election has lost until it reaches the new leader.
+            // A follower keeps the records that were lost in an election until it reaches the new leader.
             let last = disks.log(node, tp).and_then(|log| log.read(0, to, usize::MAX).pop());
             if last.is_some_and(|it| history.unclean.is_lost(it.facts.base_offset, it.content, 0)) {
                 return Ok(());
@@ -79,7 +80,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that no in-sync replica still has the records that an answered DeleteRecords request deleted.
+    /// Checks that no in-sync replica still has the deleted records when the leader responds to
+    /// DeleteRecords.
     pub(super) fn deleted(
         &self,
         tp: TopicPartitionId,

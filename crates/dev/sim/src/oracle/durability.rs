@@ -1,4 +1,8 @@
-//! Checks of the promise in `docs/durability.md`, by what the disks really hold.
+//! Checks the guarantees of `docs/durability.md` against the actual contents of the simulated disks.
+//!
+//! Some combinations of faults legitimately lose records, so the oracle records which offsets each fault has
+//! destroyed on which node, until that node has synced them again. The loss of a record is *excused* only if
+//! those faults exceed what the guarantees cover.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +18,14 @@ use crate::{disk::Destroyed, log::Log};
 /// The reason why a disk lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// A power cut, a failed sync, or the death of the node.
+    /// A power failure, a failed sync, or the permanent loss of the node.
     Crash,
     LostFiles,
-    /// The replica has set its log aside for a refill.
+    /// The replica has discarded its log in order to resync it from the leader.
     Damage,
 }
 
-/// Records that a node has lost, and not synced again.
+/// Records that a node has lost and has not yet synced to disk again.
 #[derive(Debug)]
 struct Hit {
     node: NodeId,
@@ -29,23 +33,24 @@ struct Hit {
     cause: Cause,
 }
 
-/// The acknowledgements of one partition, and the faults that hit its logs.
+/// What was acknowledged in one partition, and which records faults have destroyed in its logs.
 #[derive(Default)]
 pub(super) struct Durability {
     /// Batches that a second disk has received, by base offset and leader epoch.
     copied: BTreeSet<(Offset, LeaderEpoch)>,
     /// All records before this offset are acknowledged.
     acknowledged: Offset,
-    /// The offset up to which each replica has had the committed records.
+    /// For each replica, the offset up to which it has had the committed records.
     held: BTreeMap<NodeId, Offset>,
     hits: Vec<Hit>,
-    /// Each value of `min.insync.replicas`, with the end of the committed records when it last applied.
+    /// Each value that `min.insync.replicas` has had, with the end offset of the committed records when it
+    /// last applied.
     minimums: BTreeMap<usize, Offset>,
-    /// The end of the records that the last unclean election has left on its leader alone, and the largest
-    /// ISR that has had them since.
+    /// The end offset of the records that existed only on the leader after the last unclean election, and the
+    /// size of the largest ISR that has had them since.
     sparse: (Offset, usize),
-    /// The offsets of each allowed removal of copies: by an election that has lost records, or by the
-    /// cancellation of an unfinished copy.
+    /// The offset range of each legitimate removal of records from replicas, either by an election that lost
+    /// them or by the cancellation of an unfinished reassignment.
     pub(super) removals: Vec<Range<Offset>>,
 }
 
@@ -54,42 +59,44 @@ impl Durability {
         self.copied.insert((base_offset, leader_epoch));
     }
 
-    /// Notes that `node` has the committed records before `end`.
+    /// Records that `node` has the committed records before `end`.
     pub(super) fn holds(&mut self, node: NodeId, end: Offset) {
         let held = self.held.entry(node).or_default();
         *held = end.max(*held);
     }
 
-    /// Notes that `node` removes the records from `offset` on, by a checked move or truncation.
+    /// Records that `node` discards its log from `offset` on, through a reassignment or truncation that is
+    /// checked elsewhere.
     pub(super) fn gives_up(&mut self, node: NodeId, offset: Offset) {
         self.held.entry(node).and_modify(|held| *held = offset.min(*held));
     }
 
-    /// True if a fault has taken the record at `offset` from `node`.
+    /// True if a fault has destroyed the record at `offset` on `node`.
     pub(super) fn is_hit(&self, node: NodeId, offset: Offset) -> bool {
         self.hits_at(offset).any(|hit| hit.node == node)
     }
 
-    /// Notes that `copies` replicas have been enough for the records before `end`.
+    /// Records that `copies` replicas were sufficient for the records before `end`.
     pub(super) fn note_minimum(&mut self, end: Offset, copies: usize) {
         let known = self.minimums.entry(copies).or_default();
         *known = end.max(*known);
     }
 
-    /// Notes that an unclean election has left one copy of the records before `end`.
+    /// Records that an unclean election has left only one copy of the records before `end`.
     pub(super) fn elected_uncleanly(&mut self, end: Offset) {
         self.sparse = (end, 1);
     }
 
-    /// Notes that `copies` replicas are in sync, and have the records before `end`.
+    /// Records that `copies` replicas are in sync and have the records before `end`.
     pub(super) fn replicated(&mut self, end: Offset, copies: usize) {
         if end >= self.sparse.0 {
             self.sparse.1 = copies.max(self.sparse.1);
         }
     }
 
-    /// Checks the only excuse for a loss without consent: `min.insync.replicas` nodes have lost the record.
-    /// The lowest value since its commit counts, because a lower one lets replicas leave for good.
+    /// Checks the only excuse for a loss that the operator did not accept: at least `min.insync.replicas`
+    /// nodes have lost the record. The lowest value since the record was committed applies, because lowering
+    /// the setting lets replicas drop out permanently.
     pub(super) fn check_excuse(&self, tp: TopicPartitionId, offset: Offset) -> Result<(), Violation> {
         let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
         let minimum = self.minimums.iter().find(|(_, end)| offset < **end).map(|(copies, _)| *copies);
@@ -105,8 +112,9 @@ impl Durability {
 
     /// Checks that the faults explain the loss of the record at `offset` from all disks.
     ///
-    /// A fault must have hit each replica that had the record. Power cuts may destroy an acknowledged record
-    /// only without `always`, and only if several nodes are hit. Damage alone destroys none.
+    /// Every replica that had the record must have lost it to a fault. Power failures may destroy an
+    /// acknowledged record only if they affect several nodes and `ottla.acks.all.fsync` is not `always`.
+    /// Corruption alone must never destroy one.
     pub(super) fn check_loss(
         &self,
         tp: TopicPartitionId,
@@ -130,8 +138,9 @@ impl Durability {
         self.hits.iter().filter(move |hit| hit.offsets.contains(&offset))
     }
 
-    /// Forgets a node's faults as far as it has synced the committed records again. If an election has given
-    /// up all records of a fault, the fault excuses no offset, but stays until the node's refill is complete.
+    /// Forgets a node's losses below `end`, up to which it has synced the committed records again. If an
+    /// election has discarded all records of such a loss, the entry no longer excuses any offset, but it is
+    /// kept until the node has finished its resync.
     pub(super) fn repaired(&mut self, node: NodeId, end: Offset) {
         for hit in self.hits.iter_mut().filter(|hit| hit.node == node) {
             hit.offsets.start = hit.offsets.start.max(end);
@@ -144,7 +153,8 @@ impl Durability {
         self.hits.iter().any(|hit| hit.cause == Cause::LostFiles)
     }
 
-    /// Notes an allowed loss of the records from `offset` on. New records get the offsets from `log_end` on.
+    /// Records an allowed loss of the records from `offset` on. New records get the offsets from `log_end`
+    /// on.
     pub(super) fn lost_from(&mut self, offset: Offset, log_end: Offset) {
         self.acknowledged = self.acknowledged.min(offset);
         self.held.values_mut().for_each(|held| *held = offset.min(*held));
@@ -153,7 +163,7 @@ impl Durability {
 }
 
 impl History {
-    /// Notes that the `min.insync.replicas` in `image` has applied to the committed records.
+    /// Records that the `min.insync.replicas` in `image` has applied to the records committed so far.
     pub(super) fn note_minimum(&mut self, tp: TopicPartitionId, image: &Image) {
         let Some(topic) = image.topic_by_id(tp.topic) else { return };
         let Some(partition) = topic.partition(tp.partition) else { return };
@@ -164,8 +174,9 @@ impl History {
 }
 
 impl Oracle {
-    /// Checks that the records before `end` survive a power cut of the leader. With `always`, they must
-    /// survive a power cut of all nodes, whichever in-sync replica leads next.
+    /// Checks that the acknowledged records before `end` would survive a power failure of the leader. With
+    /// `ottla.acks.all.fsync=always`, they must survive a power failure of all nodes, whichever in-sync
+    /// replica leads next.
     pub(super) fn acknowledges(
         &mut self,
         node: NodeId,
@@ -181,7 +192,7 @@ impl Oracle {
         }
         let durability = &mut history.durability;
         durability.acknowledged = durability.acknowledged.max(end);
-        // The replica may have started over since it committed the batch.
+        // The replica may have discarded its log for a resync since it committed the batch.
         let committed =
             || history.batches.iter().rfind(|it| it.facts.last_offset == end - 1 && it.leader_epoch <= epoch);
         let last = log
@@ -191,7 +202,8 @@ impl Oracle {
         let is_copied = last.is_some_and(|last| durability.copied.contains(&last));
         let durable = log.durable_end();
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
-        // A former leader may start over while a sync runs. The in-sync replicas then stand for the records.
+        // A former leader may begin a resync while an fsync is in progress. The in-sync replicas must then
+        // have the records instead.
         let has_left = self.variant.always_syncs
             && log.loss.is_some()
             && partition.is_some_and(|it| it.has_leader() && !it.is_in_sync(node));
@@ -218,7 +230,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Notes that a fault has destroyed records on `node`.
+    /// Records that a fault has destroyed these offsets on `node`.
     pub(crate) fn hit(&mut self, node: NodeId, destroyed: Destroyed, cause: Cause) {
         for (tp, offsets) in destroyed {
             self.damaged.insert(node);
@@ -226,14 +238,14 @@ impl Oracle {
         }
     }
 
-    /// Notes the `min.insync.replicas` of each partition in an image that a decision replaces.
+    /// Records the `min.insync.replicas` of each partition in `image`, before new metadata replaces it.
     pub(super) fn note_minimums(&mut self, image: &Image) {
         for (tp, history) in &mut self.partitions {
             history.note_minimum(*tp, image);
         }
     }
 
-    /// Notes the replicas that a decision has removed.
+    /// Records which replicas a batch of metadata has removed.
     pub(super) fn note_removed(&mut self, before: &Image, tps: &[TopicPartitionId]) {
         for tp in tps {
             let [old, after] = [before, &self.image].map(|it| it.partition_by_id(tp.topic, tp.partition));
@@ -246,7 +258,8 @@ impl Oracle {
         }
     }
 
-    /// Forgets the faults of former replicas, as far as all present ones have healthy and synced records.
+    /// Forgets the losses of former replicas, up to the offset to which all current replicas are intact and
+    /// synced.
     pub(super) fn note_replacements(&mut self, tp: TopicPartitionId, disks: &Disks<'_>) {
         let Some(partition) = self.image.partition_by_id(tp.topic, tp.partition) else { return };
         let history = self.partitions.entry(tp).or_default();
@@ -262,7 +275,8 @@ impl Oracle {
         }
     }
 
-    /// Checks that a replica that gave up its records is not in sync.
+    /// Records that a replica has discarded its log for a resync, and checks that it does not stay in the ISR
+    /// without the committed records.
     pub(super) fn started_over(
         &mut self,
         node: NodeId,
@@ -278,23 +292,24 @@ impl Oracle {
         if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
     }
 
-    /// Returns the offsets of each allowed removal of copies, oldest first.
+    /// Returns the offset range of each legitimate removal of records from replicas, oldest first.
     pub(crate) fn removals(&self, tp: TopicPartitionId) -> &[Range<Offset>] {
         self.partitions.get(&tp).map_or(&[], |history| &history.durability.removals)
     }
 
-    /// True if a replica has relied on the bucket for the record at `offset`.
+    /// True if a replica has relied on remote storage for the record at `offset`.
     pub(crate) fn is_offloaded(&self, tp: TopicPartitionId, offset: Offset) -> bool {
         self.partitions.get(&tp).is_some_and(|history| offset < history.remote_end)
     }
 
-    /// True if another node than `node` has lost files, and still lacks their records.
+    /// True if a node other than `node` has lost files, and still lacks their records.
     pub(crate) fn lacks_files_beside(&self, node: NodeId, tp: TopicPartitionId) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| &it.durability.hits);
         hits.any(|hit| hit.node != node && hit.cause == Cause::LostFiles)
     }
 
-    /// True if another node than `node` has lost the record at `offset` with its files or its life.
+    /// True if a node other than `node` has lost the record at `offset`, because it lost files or was
+    /// destroyed.
     pub(crate) fn is_destroyed_beside(&self, node: NodeId, tp: TopicPartitionId, offset: Offset) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| it.durability.hits_at(offset));
         hits.any(|hit| {

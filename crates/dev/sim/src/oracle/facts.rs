@@ -1,4 +1,4 @@
-//! Checks of metadata records: committed ones are equal on all nodes, and partitions always stay valid.
+//! Checks of the metadata log: all nodes commit the same records, and every partition stays in a valid state.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl Oracle {
             return Ok(());
         }
         self.facts.push(Arc::clone(batch));
-        // The rules hold after a whole batch, not between its records.
+        // The invariants hold after a complete batch, but not necessarily between its records.
         let before = self.image.clone();
         batch.facts.iter().for_each(|fact| self.image.apply(fact));
         self.topics.committed(batch);
@@ -91,7 +91,7 @@ impl Oracle {
             }
             let unfit = |node: &NodeId| !self.image.broker(*node).is_some_and(|broker| broker.is_active());
             let new_leader = after.has_leader() && after.leader_epoch != old.leader_epoch;
-            // A mirror also raises the epoch of a leader that is shutting down.
+            // A mirror bumps the leader epoch even if the leader is shutting down.
             let is_raised = self.is_mirrored(tp) && after.leader == old.leader;
             if new_leader && !is_raised && unfit(&after.leader) {
                 return wrong("leader-is-active", from());
@@ -111,7 +111,8 @@ impl Oracle {
         for fact in facts {
             let Some(MetadataRecord::RegisterBroker(record)) = fact.record() else { continue };
             let node = record.broker_id;
-            // The registration of a process that has ended says nothing about later faults.
+            // A late registration from a process that has since exited cannot have reported the losses that
+            // came after it.
             let running = disks.0.get(&node).and_then(|node| node.broker.as_ref());
             if running.is_some_and(|broker| broker.incarnation == record.incarnation_id) {
                 self.damaged.remove(&node);
@@ -126,14 +127,15 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that each new member of an in-sync set has all committed records.
+    /// Checks that each new member of an ISR has all committed records.
     fn check_joins(&self, before: &Image, facts: &[Fact], disks: &Disks<'_>) -> Result<(), Violation> {
         for (tp, after) in touched(&self.image, facts) {
             let Some(old) = before.partition_by_id(tp.topic, tp.partition) else { continue };
             for member in after.isr.iter().filter(|member| !old.is_in_sync(**member)) {
                 self.has_all(*member, tp, (0, Offset::MAX), disks)?;
-                // The controller may admit a process that has ended, and whose log was changed since. That
-                // log is checked when the next process leads or joins.
+                // The controller may add a broker to the ISR whose process has since exited and whose log has
+                // since been changed. That log is checked when the restarted broker becomes leader or joins
+                // the ISR.
                 let is_hit = |it: &History| (0..it.end()).any(|at| it.durability.is_hit(*member, at));
                 if !(self.damaged.contains(member) && self.partitions.get(&tp).is_some_and(is_hit)) {
                     self.keeps_last_values(*member, tp, disks)?;

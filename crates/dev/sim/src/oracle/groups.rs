@@ -1,4 +1,5 @@
-//! Checks of groups: committed offsets do not go back, and each partition has one owner per generation.
+//! Checks of groups: a member never fetches a stale committed offset, and each partition has one owner per
+//! generation.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,23 +15,24 @@ use crate::log::{Batch, Payload};
 /// Group, topic, partition.
 pub(super) type Key = (Arc<str>, Arc<str>, i32);
 
-/// The role of a broker that answers for a group.
+/// Whether the broker that responds for a group is still its coordinator.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CoordinatorRole {
-    /// It leads by the committed metadata.
+    /// The broker is the coordinator according to the committed metadata.
     Present,
-    /// Its successor was one of its in-sync replicas, so it can commit no barrier.
+    /// The broker was replaced by one of its in-sync replicas, so it can no longer commit a barrier.
     Replaced,
-    /// Its successor was elected uncleanly. It can still commit barriers with its old in-sync replicas.
+    /// The broker was replaced in an unclean election, so it can still commit barriers with its old ISR.
     ReplacedUncleanly,
 }
 
 #[derive(Default)]
 pub(crate) struct Groups {
-    /// All committed offsets in order, each with the number of all commits up to it.
+    /// The history of each committed offset. Each entry has the value of `commits` at that time, and the
+    /// offset.
     offsets: BTreeMap<Key, Vec<(usize, i64)>>,
     commits: usize,
-    /// Number of commits at the time of each request.
+    /// For each OffsetFetch request, the value of `commits` when it was sent, and its `require_stable` flag.
     asked: BTreeMap<u64, (usize, bool)>,
     /// Owner of each partition, by group and generation.
     owners: BTreeMap<(Arc<str>, i32), BTreeMap<i32, Arc<str>>>,
@@ -38,16 +40,17 @@ pub(crate) struct Groups {
     pub(crate) upgrades: usize,
     /// Number of consumer groups that became classic groups.
     pub(crate) downgrades: usize,
-    /// Number of commits at the last allowed loss. An offset is checked again from its next commit on.
+    /// The value of `commits` at the last allowed loss. An offset is checked again only after its next
+    /// commit.
     lost_at: Option<usize>,
-    /// Numbers of the commits whose transactions have ended after a loss that may have taken them.
+    /// The numbers of the commits whose transactions ended after a loss that may have destroyed them.
     doubtful: BTreeSet<usize>,
     /// Generations up to this one may be used twice, because their records were lost.
     reused: i32,
 }
 
 impl Groups {
-    /// Notes a committed batch of `__consumer_offsets`. Returns the keys that it gives an offset.
+    /// Records a committed batch of `__consumer_offsets`. Returns the keys for which it commits an offset.
     pub(super) fn committed(&mut self, batch: &Batch) -> Vec<Key> {
         let mut written = Vec::new();
         let Payload::Records(facts) = &*batch.payload else { return written };
@@ -80,14 +83,15 @@ impl Groups {
         written
     }
 
-    /// Notes an allowed loss in `__consumer_offsets`.
+    /// Records an allowed loss in `__consumer_offsets`.
     pub(super) fn lost(&mut self) {
         self.lost_at = Some(self.commits);
         // The members may not have heard of the latest generation yet.
         self.reused = self.owners.keys().map(|(_, generation)| *generation).max().unwrap_or(0) + 1;
     }
 
-    /// Notes the offsets of a transaction after its commit. A broken one may have lost them.
+    /// Records the offsets of a committed transaction. `is_broken` means that an allowed loss affected the
+    /// transaction, so the offsets may be gone.
     pub(super) fn offsets_committed(&mut self, offsets: Vec<(Key, i64)>, is_broken: bool) {
         for (key, offset) in offsets {
             self.commits += 1;
@@ -102,11 +106,11 @@ impl Groups {
         self.asked.insert(id, (self.commits, stable));
     }
 
-    /// Checks a committed offset that a member received. It must be the last one at the time of the request,
-    /// or a later one.
+    /// Checks a committed offset that a member received. It must be the latest one at the time of the
+    /// request, or a newer one.
     ///
-    /// A former coordinator that does not know of its successor may send an older offset, but only without
-    /// `require_stable`, or after an unclean election.
+    /// A deposed coordinator that does not know of its successor may return an older offset, but only to a
+    /// request without `require_stable`, or after an unclean election.
     pub(super) fn fetched(
         &mut self,
         id: u64,

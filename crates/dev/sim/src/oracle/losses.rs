@@ -1,4 +1,7 @@
-//! The reach of an allowed loss. Each check learns which batches are lost, and excuses only their effects.
+//! Limits what an allowed loss excuses.
+//!
+//! Some data loss is legitimate, for example in an unclean election. Instead of being turned off, each check
+//! is told which batches were lost, and tolerates only the consequences of losing those.
 
 use std::sync::Arc;
 
@@ -8,18 +11,19 @@ use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TRANSACTIONS
 use super::{Oracle, partition::has_same_sequences};
 use crate::{env::Risk, log::Batch, sharing::QUEUES};
 
-/// Time in ms for which an unanswered request may still take effect. After that, it excuses nothing.
+/// Time in ms for which a request without a response may still take effect. After that, it no longer excuses
+/// a loss.
 const UNANSWERED_MS: i64 = 10_000;
 
 struct Request {
     risk: Risk,
     topic: Arc<str>,
     partitions: Vec<i32>,
-    /// `None` while the operator waits for the answer.
+    /// `None` while the operator is waiting for the response.
     expires: Option<Millis>,
 }
 
-/// The operator's risky requests that may still take effect.
+/// The operator's requests that accept data loss and may still take effect.
 #[derive(Default)]
 pub(super) struct Risks(Vec<Request>);
 
@@ -39,7 +43,7 @@ impl Risks {
         }
     }
 
-    /// True if such a request may take effect now.
+    /// True if a request of this kind may take effect for the partition now.
     pub(super) fn has(&self, now: Millis, risk: Risk, topic: &str, partition: i32) -> bool {
         let mut open = self.0.iter().filter(|it| it.expires.is_none_or(|at| now < at));
         open.any(|it| it.risk == risk && *it.topic == *topic && it.partitions.contains(&partition))
@@ -47,8 +51,9 @@ impl Risks {
 }
 
 impl Oracle {
-    /// True if another batch at `base` has the epoch and sequences of `sent`, and the coordinator has
-    /// lost that epoch. It then hands the epoch out again, and no leader can tell the two batches apart.
+    /// True if a different batch at `base` has the same producer epoch and sequence numbers as `sent`, and
+    /// the transaction coordinator has lost its record of that epoch. The coordinator then assigns the epoch
+    /// again, and no leader can tell the two batches apart.
     pub(super) fn has_twin(
         &self,
         tp: TopicPartitionId,
@@ -62,8 +67,8 @@ impl Oracle {
             })
     }
 
-    /// Notes an allowed loss in a partition. `batches` were committed, and later leaders may have or lack
-    /// them.
+    /// Tells the affected checks about an allowed loss in a partition. `batches` were committed, but later
+    /// leaders may or may not have them.
     pub(super) fn lost(&mut self, tp: TopicPartitionId, batches: &[Batch]) {
         let Some(topic) = self.image.topic_by_id(tp.topic) else { return };
         batches.iter().for_each(|batch| self.transactions.lost(batch));
@@ -99,7 +104,7 @@ mod tests {
 
     const TP: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
 
-    /// Returns the offsets 0 to 2, from epoch 5 of producer 1.
+    /// Returns a transactional batch with the offsets 0 to 2, from epoch 5 of producer 1.
     fn batch() -> Batch {
         let facts = BatchInfo { transactional: true, ..unplaced((1, 5, 0), 3, Millis(0)) };
         Batch { leader_epoch: 0, ..Batch::new(facts, TP, 1, Arc::new(Payload::Values(vec![1, 2, 3]))) }

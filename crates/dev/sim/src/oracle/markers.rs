@@ -1,4 +1,5 @@
-//! Checks that a gap does not change the outcome of the records before it.
+//! Checks that a gap in a log does not change the outcome of a transaction. If the gap contained a commit or
+//! abort marker, salvaging the log must write a synthetic marker with the same outcome.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -9,8 +10,8 @@ use super::{Disks, Oracle, Violation, wrong};
 use crate::log::{Batch, Log, Payload};
 
 impl Oracle {
-    /// Checks a salvaged log. A transaction whose marker was in one of the `gaps` needs a substitute with the
-    /// same outcome. The substitute may abort instead if no snapshot had the outcome.
+    /// Checks a salvaged log. A transaction whose marker was in one of the `gaps` needs a synthetic marker
+    /// with the same outcome. That marker may abort instead if no snapshot recorded the outcome.
     pub(super) fn keeps_outcomes(
         &self,
         node: NodeId,
@@ -24,7 +25,8 @@ impl Oracle {
             let at = original.facts.base_offset;
             let [found, wanted] = [own.as_ref(), Some(original)].map(outcome);
             let is_needed = !batch.stored_offsets().is_empty() && gaps.iter().any(|gap| gap.contains(&at));
-            // If the gap has no room for such an abort, the producer's next abort has the same effect.
+            // If the gap has no free offset for such an abort marker, the producer's next abort has the same
+            // effect.
             let is_guess =
                 own.is_some_and(|it| it.is_guess()) || (found == Some(Marker::Abort) && known_end <= at);
             if is_needed && found != wanted && !is_guess {
@@ -38,8 +40,9 @@ impl Oracle {
         Ok(())
     }
 
-    /// Notes the transactions to which the substitutes in the log of a new leader give another outcome. Only
-    /// a guess may do that, or the substitute for a marker that was never committed.
+    /// Records the transactions whose outcome is changed by a synthetic marker in a new leader's log. That is
+    /// allowed only if the marker is a guess for an unknown outcome, or if the original marker was never
+    /// committed.
     pub(super) fn note_substitutes(
         &mut self,
         node: NodeId,
@@ -54,7 +57,8 @@ impl Oracle {
             if outcome(Some(&own)) == outcome(original) {
                 continue;
             }
-            // A log that continues after the bucket aborts the transactions that are open there (OT-34).
+            // A log that resumes after the end of remote storage aborts the transactions that are open at
+            // that point (OT-34).
             let is_in_head = |(end, producers, _): &(Offset, Vec<i64>, bool)| {
                 (batch.facts.base_offset + 1..=own.facts.base_offset).contains(end)
                     && producers.contains(&batch.facts.producer_id)
@@ -76,7 +80,7 @@ impl Oracle {
     }
 }
 
-/// Returns the batches of transactions from `from` on, newest first, each with its producer's next marker.
+/// Returns the transactional batches from `from` on, newest first, each with its producer's next marker.
 fn with_markers(log: &Log, from: Offset) -> Vec<(Batch, Option<Batch>)> {
     let mut markers = BTreeMap::new();
     let mut pairs = Vec::new();
@@ -95,7 +99,8 @@ fn outcome(marker: Option<&Batch>) -> Option<Marker> {
     Some(marker?.end()?.marker)
 }
 
-/// Returns the committed marker of `batch`, unless the log has lost it with its end.
+/// Returns the committed marker that ends the transaction of `batch`, unless that marker was in the lost tail
+/// of `log`.
 fn original_marker<'a>(committed: &'a [Batch], batch: &Batch, log: &Log) -> Option<&'a Batch> {
     let base = batch.facts.base_offset;
     let place = committed.iter().position(|it| it.entry(base) == batch.entry(base))?;

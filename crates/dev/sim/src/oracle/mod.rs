@@ -1,28 +1,32 @@
-//! The checks of every step. The oracle sees all disks and remembers all promises to clients.
+//! The oracle, which checks the invariants after every step of the simulation.
 //!
-//! The oracle judges by its own records, and by what each simulated disk really holds. A note says what a
-//! node did, never whether that was right. The rules are those of `docs/durability.md`:
+//! Nodes and clients report what they do as [`Note`]s. A note only says what happened, never whether that was
+//! correct: the oracle decides that from its own history of everything that was promised to clients, and from
+//! the actual contents of the simulated disks. The rules are those of `docs/durability.md`:
 //!
 //! - A record is *committed* once a leader's high watermark has passed it.
-//! - An acknowledged record is synced, or a second disk has received it. With `always`, it is synced on all
-//!   in-sync replicas (see `durability`).
-//! - Leaders and in-sync replicas have all committed records, and no replica truncates one. A node that a
-//!   disk fault has hit may stay in sync until its next registration.
+//! - An acknowledged record has been synced to disk, or written to a second disk. With
+//!   `ottla.acks.all.fsync=always`, it is synced on all in-sync replicas (see `durability`).
+//! - Leaders and in-sync replicas have all committed records, and no replica truncates one. A node that has
+//!   lost records to a disk fault may stay in the ISR until it registers again.
 //! - If no in-sync or eligible replica is left, the next leader has all committed records that any replica
 //!   still has. Its log then defines what is committed (see `unclean`).
-//! - An unclean election may lose more, if the topic or the operator allows it.
-//! - Readers get no damaged batch. A damaged replica starts over only while it is not in sync.
-//! - A fault explains only the loss of the copy that it has hit.
+//! - An unclean election may lose more, if the topic's configuration or the operator allows it.
+//! - Readers never receive a corrupt batch. A corrupt replica resyncs only while it is outside the ISR.
+//! - A fault explains only the loss of the copy that it affected.
 //!
-//! A replica may lack records that were deleted on request or by retention (see `deletion`). A replica of a
-//! tiered topic has its older records in the bucket (see `tiers`).
+//! A replica may lack records that were deleted by DeleteRecords or by retention (see `deletion`). A replica
+//! of a tiered topic has its older records in remote storage (see `tiers`).
 //!
-//! An allowed loss excuses only the transactions, deliveries and members that it touches (see `losses`).
+//! A loss of committed records that these rules permit is called an *allowed loss*. It *excuses* only the
+//! transactions, deliveries and group members that it affects, and all others are still checked (see
+//! `losses`).
 //!
-//! As in Kafka, the removal of a winner's oldest files counts as a deletion, and leaves a gap in a tiered log
-//! (OT-34).
+//! As in Kafka, if the elected replica lacks its oldest segments, their records count as deleted. In a tiered
+//! log, this leaves a gap (OT-34).
 //!
-//! Nothing else excuses a loss: no killed process, restart, pause, network fault or decision of a controller.
+//! Nothing else excuses a loss, in particular no killed process, restart, pause, network fault or controller
+//! decision.
 
 mod balance;
 mod compaction;
@@ -79,7 +83,7 @@ pub(crate) fn wrong(check: &'static str, what: impl Into<String>) -> Result<(), 
     Err(Violation { check, what: what.into() })
 }
 
-/// Fails a check if it has found something.
+/// Fails `check` if `found` describes a problem.
 pub(crate) fn unless(check: &'static str, found: Option<String>) -> Result<(), Violation> {
     found.map_or(Ok(()), |what| wrong(check, what))
 }
@@ -96,8 +100,8 @@ impl Disks<'_> {
         self.disk(node)?.logs.get(&tp)
     }
 
-    /// Like [`log`](Self::log), but returns the files of a closed log while no controller can know of its
-    /// loss.
+    /// Like [`log`](Self::log), but if the log is closed and no controller can know of its loss yet
+    /// (`is_unreported`), returns what its files contain.
     fn stored_log(&self, node: NodeId, tp: TopicPartitionId, is_unreported: bool) -> Option<&Log> {
         self.log(node, tp).map(|log| if is_unreported { log.files() } else { log })
     }
@@ -111,9 +115,9 @@ pub(crate) struct Oracle {
     damaged: BTreeSet<NodeId>,
     /// Number of elections after all in-sync and eligible replicas were gone.
     pub(crate) recoveries: usize,
-    /// Number of damaged batches that were replaced in place.
+    /// Number of corrupt batches that were replaced in place.
     pub(crate) repairs: usize,
-    /// Number of damaged replicas that started over.
+    /// Number of corrupt replicas that were resynced from the leader.
     pub(crate) starts_over: usize,
     /// Number of batches that compaction has rewritten or removed.
     pub(crate) compacted: usize,
@@ -142,7 +146,8 @@ impl Oracle {
         Self { variant, ..Self::default() }
     }
 
-    /// Checks a note of `node`. `now` is the true time, which is also the time of clients.
+    /// Checks an event that `node` has reported. `now` is the true time, which is also what the clocks of
+    /// clients show.
     pub(crate) fn on(
         &mut self,
         now: Millis,
@@ -178,7 +183,8 @@ impl Oracle {
             Note::Truncated { tp, epoch, removed } => {
                 let history = self.partitions.entry(*tp).or_default();
                 removed.iter().for_each(|(offset, _)| history.durability.gives_up(node, *offset));
-                // A follower drops the records that an election has lost only some time after it.
+                // A follower truncates the records that were lost in an election only some time after that
+                // election.
                 let lost =
                     removed.iter().filter(|(at, it)| history.unclean.is_lost(*at, it.content, it.index));
                 history.durability.removals.extend(lost.map(|(at, _)| *at..at + 1));
@@ -301,7 +307,8 @@ impl Oracle {
                 let revives = remote.end > history.end()
                     && last.is_some_and(|it| history.unclean.is_lost(remote.end - 1, it.content, it.index));
                 history.resumed.push((remote.end, producers.clone(), history.awaits_unclean() || revives));
-                // A broker with old metadata continues after the purged copies of a deleted topic.
+                // A broker with stale metadata may resume after the already purged remote segments of a
+                // deleted topic.
                 if self.image.topic_by_id(tp.topic).is_none() {
                     history.deleted = history.deleted.max(remote.start.min(history.end()));
                 }

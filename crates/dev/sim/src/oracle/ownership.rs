@@ -1,16 +1,18 @@
-//! Checks of consumer groups and Streams groups, from the responses that their members got.
+//! Checks that consumer groups and Streams groups assign each partition or task to one member at a time,
+//! based on the responses that the members received.
 //!
-//! A member that was removed uses its partitions until it notices that. So the coordinator promises a lease:
+//! A member that was removed from its group keeps using its partitions until it notices the removal, so
+//! exclusive ownership can only be checked within a lease that the coordinator implicitly grants:
 //!
-//! - The lease ends one timeout after the member *sent* its last request that was answered without an error.
-//! - A request does not renew the lease if the member used a partition outside the answered assignment. The
-//!   rebalance timeout may be running then.
-//! - Answers of a former coordinator promise nothing. That broker confirms members until it learns of its
-//!   successor, as in Kafka.
+//! - The lease ends one timeout after the member *sent* its last successful request.
+//! - A request does not renew the lease if the member was using a partition outside the assignment in the
+//!   response, because the rebalance timeout may be running in that case.
+//! - Responses from a deposed coordinator grant no lease. As in Kafka, that broker keeps confirming members
+//!   until it learns of its successor.
 //!
-//! Within their leases, no two members use one partition or active task. No process has two copies of a task.
-//! A member cannot commit after its partition went to another member, whatever the time. After the faults,
-//! every group becomes stable with a complete assignment.
+//! Within their leases, no two members use the same partition or active task, and no process has two copies
+//! of a task. Regardless of leases, a member cannot commit after its partition has moved to another member.
+//! After the faults have ended, every group becomes stable with a complete assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,11 +46,11 @@ pub(crate) struct Ownership {
 #[derive(Default)]
 struct Member {
     holding: Holding,
-    /// The used partitions that the member got under a lease.
+    /// The partitions that the member received under a lease and is still using.
     leased: BTreeSet<Assignable>,
     lease_end: Millis,
-    /// The member's assignment at an allowed loss of `__consumer_offsets`, until it gets another one or joins
-    /// again. The coordinator may not know this assignment.
+    /// The assignment that the member had at an allowed loss in `__consumer_offsets`, which the coordinator
+    /// may no longer know. Cleared when the member receives another assignment or rejoins.
     forgotten: Option<BTreeSet<Assignable>>,
 }
 
@@ -60,12 +62,12 @@ struct Coordinator {
 
 struct ZombieCommit {
     sent: Millis,
-    /// A partition that has gone to another member before.
+    /// A partition that had already moved to another member when the commit was sent.
     item: Assignable,
 }
 
 impl Ownership {
-    /// Notes a broker that starts to lead `__consumer_offsets`.
+    /// Records that a broker has become the leader of `__consumer_offsets`.
     pub(super) fn led(&mut self, now: Millis, node: Addr, epoch: LeaderEpoch) {
         if self.coordinator.as_ref().is_none_or(|known| known.epoch <= epoch) {
             self.coordinator = Some(Coordinator { node, epoch, since: now });
@@ -87,7 +89,7 @@ impl Ownership {
         self.coordinator.as_ref().is_some_and(|known| known.node == node && known.since < sent)
     }
 
-    /// Checks the new view of the member at `addr`.
+    /// Checks the updated assignment of the member at `addr`, and renews its lease.
     pub(super) fn holds(
         &mut self,
         now: Millis,
@@ -149,7 +151,8 @@ impl Ownership {
         Ok(())
     }
 
-    /// Notes that the member at `addr` sends the commit `id`.
+    /// Records that the member at `addr` sends the offset commit `id`, which must fail if one of its
+    /// partitions has moved to another member.
     pub(super) fn commits(&mut self, now: Millis, addr: Addr, id: u64) {
         let Some(member) = self.members.get(&addr) else { return };
         let has_moved = |item: &&Assignable| {
@@ -190,7 +193,7 @@ impl Ownership {
     }
 }
 
-/// Returns the way in which the members of one group differ from a complete assignment.
+/// Returns what is wrong with the assignment of one group, or `None` if it is complete.
 fn flaw(members: &[&Holding], image: &Image) -> Option<&'static str> {
     if members.iter().any(|member| member.epoch != members[0].epoch) {
         return Some("the epochs differ");
@@ -203,7 +206,7 @@ fn flaw(members: &[&Holding], image: &Image) -> Option<&'static str> {
     all.iter().any(|item| owners(item) != 1).then_some("a partition or task does not have exactly one owner")
 }
 
-/// Returns all partitions that a member may get.
+/// Returns all partitions or tasks that may be assigned to a member.
 fn wanted(member: &Holding, image: &Image) -> BTreeSet<Assignable> {
     let topics: Vec<_> = member.topics.iter().filter_map(|name| image.topic(name)).collect();
     let mut items = BTreeSet::new();

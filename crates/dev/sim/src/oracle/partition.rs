@@ -1,5 +1,5 @@
-//! Checks of partitions: one leader per epoch, no lost records, equal replicas, and batches of producers once
-//! and in order.
+//! Checks of partitions: each epoch has one leader, no committed record is lost, replicas are equal, and each
+//! producer's batches are written once and in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,26 +18,27 @@ use crate::{
 pub(super) struct History {
     /// Committed records by offset, each with the leader epoch in which it was committed.
     pub(super) committed: Vec<(Entry, LeaderEpoch)>,
-    /// All batches that any leader has committed, also the lost ones.
+    /// All batches that any leader has committed, including those that were lost later.
     pub(super) batches: Vec<Batch>,
     pub(super) leaders: BTreeMap<LeaderEpoch, NodeId>,
     high_watermarks: BTreeMap<LeaderEpoch, Offset>,
-    /// The end of the last batch of each producer id, and the next sequence number.
+    /// For each producer id, the end offset of its last batch and its next sequence number.
     pub(super) producers: BTreeMap<i64, (Offset, i32)>,
     /// Records before this offset may be deleted.
     pub(super) deleted: Offset,
-    /// The log starts after all deletions. Those of replicas that have missed an unclean election count only
-    /// once a leader starts exactly there.
+    /// Every log start offset that a deletion has produced. One from a replica that has missed an unclean
+    /// election takes effect only once a leader's log starts exactly there.
     pub(super) log_starts: BTreeSet<Offset>,
-    /// The records that such replicas have deleted. Other records at their offsets must stay.
+    /// Records that were deleted by replicas that have missed an unclean election. This does not permit the
+    /// deletion of other records at the same offsets.
     pub(super) deleted_late: Vec<(Offset, Entry)>,
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
-    /// The offsets at which leaders have continued after the bucket, with the producers that it had there.
-    /// The flag is true if that leader was elected from outside the in-sync and eligible replicas, or if the
-    /// bucket has brought back records that such an election had lost.
+    /// The offsets at which leaders have resumed after the end of remote storage, each with the producers in
+    /// the remote snapshot. The flag is true if that leader was neither in sync nor eligible when it was
+    /// elected, or if remote storage has brought back records that such an election had lost.
     pub(super) resumed: Vec<(Offset, Vec<i64>, bool)>,
-    /// A replica has relied on the bucket for the records before this offset.
+    /// A replica has relied on remote storage for the records before this offset.
     pub(super) remote_end: Offset,
     pub(super) unclean: Unclean,
     pub(super) durability: Durability,
@@ -54,7 +55,7 @@ pub(super) fn has_same_sequences(one: &BatchInfo, other: &BatchInfo) -> bool {
     identity(one) == identity(other)
 }
 
-/// Checks that a leader has the batch that it does not append again. No loss excuses this.
+/// Checks that a leader really has the batch that it treats as a duplicate. No loss excuses a violation.
 pub(super) fn duplicate(
     node: NodeId,
     tp: TopicPartitionId,
@@ -100,8 +101,8 @@ impl History {
         if self.log_starts.contains(&log.start()) {
             self.deleted = self.deleted.max(log.start());
         }
-        // A leader may learn late of its own election. It need not have the records that later leaders
-        // committed.
+        // A leader may learn of its own election late, so it does not need the records that later leaders
+        // have committed.
         let due = |offset: &Offset| self.committed[at(*offset)].1 < epoch;
         let missing = (0..self.end()).filter(due).find(|offset| !self.is_in(log, *offset));
         match missing {
@@ -154,7 +155,8 @@ impl History {
             let offset = base + index;
             let entry = self.committed.get(at(offset)).map(|(entry, _)| (entry.content, entry.index));
             let is_lost = self.unclean.is_lost(offset, content, index);
-            // A later leader may have the batch in the place of a gap, and answers its retry as a duplicate.
+            // A later leader may have the batch where an earlier one had a gap, and then acknowledges the
+            // retry as a duplicate.
             if entry != Some((content, index)) && !is_lost && !self.may_fill(offset) {
                 let what = format!(
                     "{tp:?}: node {from} acknowledged batch {content} at {offset}; committed is {entry:?}"
@@ -201,10 +203,11 @@ impl History {
         Ok(())
     }
 
-    /// Returns the last offset at which a leader has continued from a copy that lacks this producer, or 0.
+    /// Returns the last offset at which a leader has resumed from a remote segment whose snapshot lacks this
+    /// producer, or 0.
     ///
-    /// The snapshot in the bucket lacks producers whose five known batches are later. Only an unclean
-    /// election can take all of these. It need not lose a committed record for that.
+    /// The remote snapshot omits a producer if all five of its cached batches come after the segment. Only an
+    /// unclean election can lose all of those, and it can do so without losing a committed record.
     fn resumed_without(&self, producer: i64) -> Offset {
         let lacking = self.resumed.iter().filter(|(_, known, _)| !known.contains(&producer));
         let excused = |(offset, _, is_unclean): &(Offset, _, bool)| match is_unclean {
@@ -214,14 +217,15 @@ impl History {
         lacking.map(excused).fold(0, Offset::max)
     }
 
-    /// True if a loss may have taken the batches that this producer wrote before `batch`.
+    /// True if a loss may have destroyed the batches that this producer wrote before `batch`.
     fn may_lack_predecessor(&self, batch: &BatchInfo) -> bool {
         batch.base_offset < self.unclean.damaged_before
             || self.batches.iter().any(|it| it.facts.producer_id == batch.producer_id)
     }
 
-    /// True for a batch of this cluster's idempotent producers. Sequence numbers begin again with the epoch
-    /// of each transaction, so `oracle/transactions.rs` checks those records.
+    /// True if the sequence numbers of this batch are checked here, which applies to this cluster's
+    /// idempotent producers. Transactional batches are left to `oracle/transactions.rs`, because their
+    /// sequence numbers restart with the epoch of each transaction.
     pub(super) fn has_checked_sequence(&self, Batch { facts, content, leader_epoch, .. }: &Batch) -> bool {
         // A mirror can bring back the batches that this cluster has written and lost.
         let has_returned = || {
@@ -236,7 +240,7 @@ impl History {
             && (!self.copies.copied.contains(content) || has_returned())
     }
 
-    /// Notes a batch that a leader's high watermark passed for the first time.
+    /// Checks and records a batch that a leader's high watermark has passed for the first time.
     fn commit(&mut self, tp: TopicPartitionId, epoch: LeaderEpoch, batch: &Batch) -> Result<(), Violation> {
         let facts = &batch.facts;
         if batch.tp != tp {
@@ -250,7 +254,8 @@ impl History {
         {
             self.producers.remove(&facts.producer_id);
         }
-        // The oracle forgets a producer only then or after a loss, and learns it again from this batch.
+        // The oracle forgets a producer only in the case above or after a loss, and picks it up again from
+        // this batch.
         let is_resumed = facts.producer_id >= 0
             && !self.producers.contains_key(&facts.producer_id)
             && self.may_lack_predecessor(facts);
@@ -269,7 +274,8 @@ impl History {
         let skipped = self.skipped.min(self.unclean.damaged_before);
         let forgotten = self.deleted.max(skipped).max(self.resumed_without(facts.producer_id));
         let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
-        // A batch behind a gap is committed again. It was checked against the losses of its own time.
+        // A batch that follows a gap is committed a second time. Its sequence was checked the first time,
+        // against the losses known then.
         let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
         if *next != facts.first_sequence && *end > forgotten && !is_checked {
             let what = format!(
@@ -381,7 +387,8 @@ impl Oracle {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic);
-            // An emergency switch splits transactions. `pair/checks.rs` checks those of mirrored topics.
+            // An emergency cutover splits transactions, so `pair/checks.rs` checks those in mirrored topics
+            // instead.
             if batch.facts.transactional && !is_mirrored {
                 let is_broken = self.transactions.has_broken(tp, batch.facts.producer_id);
                 let offsets = self.transactions.written(tp, &batch)?;
@@ -392,7 +399,7 @@ impl Oracle {
             }
             if self.variant.share_groups {
                 let elected = history.unclean.epochs.last().copied().unwrap_or(0);
-                // A leader takes dead letters until it learns that their topic is deleted.
+                // A leader accepts dead letters until it learns that their topic was deleted.
                 self.shares.committed(topic.map_or("", |topic| &topic.name), elected, &batch);
             }
         }
@@ -419,8 +426,8 @@ impl Oracle {
         partition.isr.iter().try_for_each(|member| self.has_all(*member, tp, (from, to), disks))
     }
 
-    /// Checks that one in-sync replica has the committed records in this range. It may lack those that a
-    /// fault has taken from its disk, until it registers again.
+    /// Checks that one in-sync replica has the committed records in this range. Until it registers again, it
+    /// may lack those that a fault has destroyed on its disk.
     pub(super) fn has_all(
         &self,
         member: NodeId,
@@ -465,7 +472,7 @@ impl Oracle {
             let forgotten = it.deleted.max(it.resumed_without(producer));
             !it.unclean.has_happened() && !it.awaits_unclean() && forgotten == 0
         });
-        // A loss or a deletion does not excuse a producer whose last batch is later.
+        // A loss or deletion does not excuse forgetting a producer whose last batch comes after it.
         let is_next = self.partitions.get(&tp).is_some_and(|it| {
             let skipped = it.skipped.max(it.resumed_without(producer));
             let excused = it.deleted.max(skipped).max(it.unclean.damaged_before);

@@ -1,5 +1,7 @@
-//! Reports about logs without a leader. An election may skip a replica only if its report has not arrived by
-//! the timeout. Only a fault may cause that: each heartbeat must have the reports about all readable logs.
+//! Checks the log reports that brokers send in their heartbeats for partitions without a leader.
+//!
+//! A recovery election may ignore a replica only if its report has not arrived when the timeout expires. Only
+//! a fault may cause that, so every heartbeat must report all such logs that are readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +17,15 @@ type Wait = (TopicPartitionId, LeaderEpoch);
 pub(super) struct Reports {
     /// The reports that have reached the active controller, each with its broker epoch.
     arrived: BTreeSet<(i64, Wait)>,
-    /// The time at which the first report has reached any controller.
+    /// The time at which the first report reached any controller.
     began: BTreeMap<Wait, Millis>,
-    /// The start that each log had on disk when its broker first reported it. Retention may move it later.
+    /// The start offset that each log had on disk when its broker first reported it. Retention may advance it
+    /// afterwards.
     starts: BTreeMap<Wait, BTreeMap<NodeId, Offset>>,
 }
 
 impl Reports {
-    /// Notes the reports in a heartbeat of `node`.
+    /// Records the reports in a heartbeat of `node`.
     pub(super) fn sent(&mut self, node: NodeId, sent: &[Wait], disks: &Disks<'_>) {
         for wait in sent {
             if let Some(log) = disks.log(node, wait.0) {
@@ -35,7 +38,7 @@ impl Reports {
         self.starts.get(&wait).cloned().unwrap_or_default()
     }
 
-    /// Notes a report at a controller.
+    /// Records that a report has reached a controller.
     pub(super) fn received(&mut self, now: Millis, broker_epoch: i64, wait: Wait, is_active: bool) {
         self.began.entry(wait).or_insert(now);
         self.arrived.extend(is_active.then_some((broker_epoch, wait)));
@@ -49,7 +52,8 @@ impl Reports {
         self.arrived.contains(&(broker_epoch, wait))
     }
 
-    /// True if the short timeout has passed. The controller's clock may run 5 % too fast.
+    /// True if the shortened recovery timeout may have expired on the controller, whose clock can run 5%
+    /// fast.
     pub(super) fn has_timed_out(&self, now: Millis, wait: Wait) -> bool {
         self.began.get(&wait).is_some_and(|began| now.since(*began) >= RECOVERY_TIMEOUT_MS * 94 / 100)
     }

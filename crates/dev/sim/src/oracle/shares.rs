@@ -1,19 +1,21 @@
-//! Checks of a share group. The oracle knows the committed records, their keys and their dead letters.
+//! Checks of a share group, based on the committed records, their keys and their dead letters.
 //!
-//! - Under one leader, a record has one holder. The next delivery follows a release, a closed session or
-//!   the end of the lock, by the leader's clock.
-//! - A record is *finished* when a leader has taken its holder's accept, or its dead letter is committed.
-//!   A deleted record counts as finished. A start offset passes only finished records.
-//! - A leader confirms an accept or reject. From then on, neither this leader nor a later one delivers the
-//!   record. A deposed leader that still runs may deliver it, but cannot store any outcome.
-//! - With order per key, a leader delivers a record only when all earlier records of its key are finished.
-//!   An accept may be lost with its leader. The record is then open again, from its next delivery on.
-//! - With `read_committed`, a leader delivers no record of an open or aborted transaction. Aborted records
-//!   then count as finished. Markers always do.
-//! - In the end, the stored start offset has passed all committed records.
+//! - Under one leader, a record is held by one member at a time. It is delivered again only after it was
+//!   released, the session was closed, or the lock has expired on the leader's clock.
+//! - A record is *finished* once a leader has applied an accept from its holder, or its dead letter is
+//!   committed. A deleted record also counts as finished. The start offset advances only past finished
+//!   records.
+//! - Once a leader has confirmed an accept or reject, neither that leader nor a later one delivers the record
+//!   again. A deposed leader that is still running may deliver it, but cannot store any outcome.
+//! - With per-key ordering, a leader delivers a record only when all earlier records with the same key are
+//!   finished. An accept may be lost together with its leader, in which case the record counts as unfinished
+//!   again from its next delivery on.
+//! - With `read_committed`, a leader delivers no record of an open or aborted transaction, and aborted
+//!   records count as finished. Transaction markers always count as finished.
+//! - At the end of the run, the stored start offset has passed all committed records.
 //!
-//! An allowed loss of records excuses only those records. New records at their offsets are checked like all
-//! others. After a loss of the group's state, the outcomes so far may be forgotten.
+//! An allowed loss of records excuses only those records, and new records at the same offsets are checked
+//! like all others. After a loss of the group's state, the outcomes up to that point may be forgotten.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,7 +50,7 @@ struct Lock {
 struct Queue {
     /// The key of each committed record.
     keys: BTreeMap<Offset, Option<u64>>,
-    /// Offsets of committed markers. A response may have them behind a record.
+    /// Offsets of committed transaction markers, which a response may include after a record.
     markers: BTreeSet<Offset>,
     /// The highest end of a committed batch or gap.
     end: Offset,
@@ -60,23 +62,27 @@ struct Queue {
     lost: BTreeSet<Offset>,
     /// The offset and the leader epoch of each lost record. Another election can bring it back.
     ever_lost: BTreeSet<(Offset, LeaderEpoch)>,
-    /// Offsets of lost records, with the epoch of the unclean election after which new ones came there.
+    /// Offsets of lost records that were reused for new ones, each with the epoch of the unclean election
+    /// that led to the reuse.
     reused: BTreeMap<Offset, LeaderEpoch>,
-    /// A loss of state may have taken the outcomes of these offsets.
+    /// Offsets whose outcomes may have been lost with the share state.
     forgotten: BTreeSet<Offset>,
     accepted: BTreeSet<Offset>,
     dead_letters: BTreeSet<Offset>,
     /// The lowest leader epoch in which an accept or reject was confirmed.
     confirmed: BTreeMap<Offset, LeaderEpoch>,
-    /// Records that a leader has delivered, and whose accept it has not taken. `None` if nobody holds one.
+    /// Records that a leader has delivered but not seen accepted, by leader epoch and offset. The value is
+    /// `None` if no member holds the record.
     open: BTreeMap<(LeaderEpoch, Offset), Option<Lock>>,
     /// The leader epoch of each record's last delivery.
     delivered: BTreeMap<Offset, LeaderEpoch>,
     stored_start: Offset,
     state_epoch: i32,
-    /// A loss allows new states up to this epoch. The group's next record of initialized partitions sets it.
+    /// After a loss, the state may be initialized again with a state epoch up to this one. The group's next
+    /// record of initialized partitions fixes the limit.
     last_restart: i32,
-    /// True from a loss of state until a leader loads a state with epoch 0, which stands for a lost one.
+    /// True from a loss of share state until a leader loads a state with epoch 0, which indicates a lost
+    /// state.
     may_be_lost: bool,
 }
 
@@ -90,8 +96,8 @@ struct Leader<'a> {
 }
 
 impl Shares {
-    /// Notes a committed batch of the group's topics or of its dead letters. `epoch` is that of the last
-    /// unclean election.
+    /// Records a committed batch of one of the group's topics or of its dead letter topic. `epoch` is the
+    /// leader epoch of the last unclean election.
     pub(super) fn committed(&mut self, topic: &str, epoch: LeaderEpoch, batch: &Batch) {
         if let Payload::DeadLetters { source, offsets } = &*batch.payload {
             let queue = self.queues.entry(*source).or_default();
@@ -111,7 +117,7 @@ impl Shares {
         }
     }
 
-    /// Notes the allowed loss of a batch.
+    /// Records the allowed loss of a batch.
     pub(super) fn lost(&mut self, topic: &str, batch: &Batch) {
         if QUEUES.contains(&topic) {
             let queue = self.queues.entry(batch.tp).or_default();
@@ -120,12 +126,12 @@ impl Shares {
                 queue.ever_lost.insert((offset, batch.leader_epoch));
             }
         } else {
-            // A replaced leader may have taken dead letters.
+            // A deposed leader may have accepted dead letters.
             self.committed(topic, batch.leader_epoch, batch);
         }
     }
 
-    /// Notes a committed batch of `__consumer_offsets`.
+    /// Records a committed batch of `__consumer_offsets`.
     pub(super) fn group_changed(&mut self, batch: &Batch) {
         let Payload::Records(records) = &*batch.payload else { return };
         // After a loss, batches are committed again, but without the records that compaction has removed.
@@ -149,12 +155,13 @@ impl Shares {
         }
     }
 
-    /// Notes an allowed loss in `__consumer_offsets`. The group may create the state of its partitions again.
+    /// Records an allowed loss in `__consumer_offsets`, after which the group may initialize the state of its
+    /// partitions again.
     pub(super) fn lost_group(&mut self) {
         self.queues.values_mut().for_each(|queue| queue.last_restart = i32::MAX);
     }
 
-    /// Notes an allowed loss in one of the `count` partitions of `__share_group_state`.
+    /// Records an allowed loss in one of the `count` partitions of `__share_group_state`.
     pub(super) fn lost_state(&mut self, partition: i32, count: i32, jobs: &Topic) {
         for (index, _) in jobs.iter() {
             let tp = TopicPartitionId { topic: jobs.id, partition: index };
@@ -254,7 +261,7 @@ impl Queue {
                     self.forget();
                 }
                 self.state_epoch = *state_epoch;
-                // A loss can make a leader load again, which ends its locks.
+                // A loss can make a leader reload the state, which releases its locks.
                 self.open
                     .retain(|(epoch, offset), _| *epoch != leader.epoch || !self.forgotten.contains(offset));
             }
@@ -272,7 +279,7 @@ impl Queue {
         self.forgotten.extend(self.delivered.keys());
     }
 
-    /// Forgets the outcomes of a lost record, because a new one has its offset.
+    /// Forgets the outcomes of a lost record, because a new record has reused its offset.
     fn reuse(&mut self, offset: Offset, epoch: LeaderEpoch) {
         self.reused.insert(offset, epoch);
         self.accepted.remove(&offset);
@@ -281,7 +288,8 @@ impl Queue {
         self.stored_start = self.stored_start.min(offset);
     }
 
-    /// True if the leader of this epoch has a lost record at the offset. A replaced leader still works on it.
+    /// True if the record that the leader of this epoch has at `offset` was lost. A deposed leader may still
+    /// be delivering it.
     fn is_lost(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
         self.lost.contains(&offset) || self.reused.get(&offset).is_some_and(|since| epoch < *since)
     }
@@ -351,7 +359,8 @@ impl Queue {
         }
     }
 
-    /// Notes an acknowledgement that the leader did not refuse. `renewed` is the lock after a renewal.
+    /// Checks and records an acknowledgement that the leader has applied. `renewed` is the lock that results
+    /// if the outcome is a renewal.
     fn take(
         &mut self,
         leader: &Leader<'_>,

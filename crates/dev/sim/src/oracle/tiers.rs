@@ -1,10 +1,15 @@
-//! Checks of tiered storage. The oracle keeps its own list of copies, and compares records instead of epochs.
+//! Checks of tiered storage. The oracle keeps its own list of remote segments, and compares their records
+//! instead of relying on leader epochs.
 //!
-//! - Each remote record of each replica has a finished copy, unless a leader has deleted the record.
-//! - A replica finds that copy, and serves no other record in its place.
-//! - A follower's log start is never above the log starts of all leaders, except by offsets without records.
-//! - An object stays for the grace period after its marker, or after the notice of its deleted topic.
-//! - After healing, the leader can read all records from its log start on, and the bucket has no garbage.
+//! - Every record that a replica has offloaded is in a completely uploaded segment, unless a leader has
+//!   deleted the record.
+//! - The replica finds that segment, and never serves a different record in its place.
+//! - A follower's log start offset never exceeds the highest one of any leader, except by offsets without
+//!   records.
+//! - An object is kept for the grace period after its deletion marker, or after the deletion notice of its
+//!   topic.
+//! - After the faults are healed, the leader can read all records from its log start offset on, and the
+//!   bucket contains no garbage.
 //!
 //! The other checks treat the remote records of a replica like its local ones (see `log/tiers.rs`).
 
@@ -24,9 +29,9 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Tiers {
     partitions: BTreeMap<TopicPartitionId, Tier>,
-    /// The time of the first marker of each segment.
+    /// The time at which the first deletion marker of each segment was written.
     marked: BTreeMap<SegmentId, Millis>,
-    /// The time of the first notice of each deleted topic.
+    /// The time at which the first deletion notice of each topic was written.
     noticed: BTreeMap<TopicId, Millis>,
     pub(crate) counts: TierCounts,
 }
@@ -34,16 +39,18 @@ pub(crate) struct Tiers {
 /// The remote part of one partition.
 #[derive(Default)]
 struct Tier {
-    /// The highest log start of all leaders. Replaced leaders count, because they can still delete objects.
+    /// The highest log start offset of any leader. Deposed leaders count too, because they can still delete
+    /// objects.
     deleted: Offset,
     states: BTreeMap<SegmentId, SegmentState>,
-    /// The objects in the bucket. The flag is true if the upload ended after the grace time.
+    /// The objects in the bucket. The flag is true if the upload completed after its grace period.
     objects: BTreeMap<SegmentId, (Arc<Object>, bool)>,
 }
 
 impl Tier {
-    /// True if a finished copy has this record. A copy from an unclean leader may have a gap in its place.
-    /// A copy has no epochs for the records that its leader had deleted, and these do not count.
+    /// True if a completely uploaded segment has this record. A segment from an uncleanly elected leader may
+    /// have a gap in its place. Records that the uploading leader had already deleted do not count, because
+    /// the segment has no leader epochs for them.
     fn has(&self, offset: Offset, entry: Entry) -> bool {
         self.objects.iter().any(|(id, (object, _))| {
             object.segment.epoch_of(offset).is_some()
@@ -52,7 +59,8 @@ impl Tier {
         })
     }
 
-    /// Describes the first remote record of `log` from `from` on that has no copy, or the wrong epoch.
+    /// Describes the first remote record of `log` from `from` on that is in no uploaded segment, or has the
+    /// wrong epoch.
     fn unreadable(&self, log: &Log, from: Offset) -> Option<String> {
         (log.remote_start()?.max(from)..log.local_start()).find_map(|offset| {
             let entry = log.entry(offset)?;
@@ -64,9 +72,11 @@ impl Tier {
         })
     }
 
-    /// Returns an undeleted offset before a new leader's log, whose committed record is in the bucket.
+    /// Returns an offset that a new leader has wrongly dropped: it lies before the leader's log start and was
+    /// never deleted, and its committed record is in remote storage.
     ///
-    /// Retention may have changed `log` in the same event. It began at most at its first `high_watermark`.
+    /// Retention may already have advanced the start of `log` in the same event, so only offsets below the
+    /// leader's initial `high_watermark` are considered.
     fn given_up(&self, history: &History, log: &Log, high_watermark: Offset) -> Option<Offset> {
         let first = log.entry(log.start())?;
         let mut earlier = (0..log.start().min(high_watermark)).zip(&history.committed);
@@ -85,8 +95,8 @@ impl Tier {
 
     /// Returns an object that must be deleted. `log` is the leader's.
     ///
-    /// A failed copy may stay while it has a record that no finished copy of this log has. An upload that
-    /// ends after the grace time may stay for good.
+    /// The object of a failed upload may stay as long as it has a record that no completed upload of this log
+    /// has. An upload that completes after the grace period may stay forever.
     fn garbage(&self, log: &Log) -> Option<&Object> {
         let is_replaced = |object: &Object| {
             (object.segment.offsets.start.max(log.start())..object.segment.offsets.end).all(|offset| {
@@ -107,8 +117,8 @@ impl Tier {
 }
 
 impl Tiers {
-    /// True if finished copies have the record of `log` at `offset`, but each of them also has a record at
-    /// `lost` that `log` lacks.
+    /// True if uploaded segments have the record of `log` at `offset`, but none of them is usable for `log`,
+    /// because each also has a record at `lost` that `log` lacks.
     pub(crate) fn is_excluded(&self, tp: TopicPartitionId, log: &Log, offset: Offset, lost: Offset) -> bool {
         let (Some(tier), Some(entry)) = (self.partitions.get(&tp), log.entry(offset)) else { return false };
         let is_finished = |id| tier.states.get(id) == Some(&SegmentState::CopyFinished);
@@ -118,7 +128,7 @@ impl Tiers {
             && copies.all(|it| it.entry(lost).is_some_and(|other| log.entry(lost) != Some(other)))
     }
 
-    /// Checks a note of `node`.
+    /// Checks an event that `node` has reported.
     pub(super) fn on(
         &mut self,
         node: NodeId,
@@ -198,8 +208,8 @@ impl Tiers {
         }
     }
 
-    /// Notes a request that has taken effect at the true time `at`. Checks that no replica needs a segment
-    /// that the request deletes.
+    /// Records a request to remote storage that took effect at the true time `at`, and checks that it does
+    /// not delete a segment that a replica still needs.
     pub(crate) fn stored(
         &mut self,
         at: Millis,
@@ -248,7 +258,7 @@ impl Tiers {
         logs.try_for_each(|(node, log)| tier.check_copies(node, tp, log))
     }
 
-    /// Checks that only deleted topics get notices, and that objects stay for the grace period.
+    /// Checks that only deleted topics get deletion notices, and that objects are kept for the grace period.
     fn check_grace(&mut self, at: Millis, request: &Request, image: &Image) -> Result<(), Violation> {
         match request {
             Request::Notice(tp, ..) if image.topic_by_id(tp.topic).is_some() => {
@@ -267,7 +277,8 @@ impl Tiers {
         Ok(())
     }
 
-    /// Returns a record that its leader cannot read, or garbage. Called after all faults are healed.
+    /// Describes a record that its leader cannot read, or an object that should have been deleted. Called
+    /// after all faults are healed.
     pub(super) fn unfinished(&self, image: &Image, disks: &Disks<'_>) -> Option<String> {
         self.partitions.iter().find_map(|(tp, tier)| {
             let leader = image.partition_by_id(tp.topic, tp.partition)?.leader;
@@ -279,8 +290,8 @@ impl Tiers {
     }
 }
 
-/// Checks that a batch from the bucket is the one that the replica's log had at its offsets. Only in the
-/// gap of an elected log may it be the substitute for a marker.
+/// Checks that a batch from remote storage is the one that the replica's log had at those offsets. It may be
+/// a synthetic marker instead only where an elected log had a gap.
 fn check_served(
     node: NodeId,
     tp: TopicPartitionId,

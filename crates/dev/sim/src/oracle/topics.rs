@@ -32,7 +32,7 @@ impl Topics {
         self.0.get(&topic).is_some_and(|(from, to)| (*from..*to).contains(&position))
     }
 
-    /// Checks that a broker denies a topic only if its metadata does not have it.
+    /// Checks that a broker reports a topic as unknown only if its metadata does not have it.
     pub(super) fn unknown(&self, node: Addr, topic: TopicId, position: Offset) -> Result<(), Violation> {
         if self.is_there(topic, position) {
             let what =

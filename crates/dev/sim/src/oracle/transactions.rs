@@ -1,9 +1,12 @@
-//! Checks of transactions: each has one outcome in all partitions, and `read_committed` shows committed
-//! records only. Each record before a committed position has exactly one committed copy, and later records
-//! have none.
+//! Checks that a transaction has the same outcome in all partitions, that `read_committed` returns only
+//! committed records, and that processing is exactly-once.
 //!
-//! An allowed loss breaks the producer epochs that its batches name. Only the transactions of these epochs
-//! are excused, with their offsets and their originals.
+//! The transactional clients (`client/copier.rs`) read input records (*originals*), and write *copies* of
+//! them together with their consumer offset (*position*) in one transaction. Every original before the
+//! committed position must have exactly one committed copy, and later ones must have none.
+//!
+//! An allowed loss marks the producer epochs of the lost batches as *broken*. Only the transactions of those
+//! epochs are excused, together with their offsets and their originals.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,14 +24,14 @@ use crate::{
     log::{Batch, Payload},
 };
 
-/// A transaction, as its client has begun it.
+/// What a client declared when it began a transaction.
 struct Begun {
     producer: (ProducerId, ProducerEpoch),
     partition: i32,
     originals: Range<Offset>,
 }
 
-/// The outcome of a transactional record, by the committed markers of its partition.
+/// The outcome of a transactional record, according to the committed markers in its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Open,
@@ -51,9 +54,9 @@ struct Part {
 
 #[derive(Default)]
 pub(crate) struct Transactions {
-    /// Records without a marker, by partition and producer.
+    /// The records of open transactions, by partition and producer.
     open: BTreeMap<(TopicPartitionId, ProducerId), Part>,
-    /// True for commit, by transaction.
+    /// The outcome of each transaction: true for commit, false for abort.
     outcomes: BTreeMap<u64, bool>,
     /// Offsets of committed copies.
     visible: BTreeMap<TopicPartitionId, BTreeSet<Offset>>,
@@ -72,11 +75,12 @@ pub(crate) struct Transactions {
     lost: BTreeSet<(TopicPartitionId, Offset)>,
     /// Producer epochs that have lost records, markers or state.
     broken: BTreeSet<(ProducerId, ProducerEpoch)>,
-    /// Those that have lost markers or state. No coordinator may end their transactions.
+    /// Producer epochs that have lost markers or coordinator state. Their transactions may hang, because no
+    /// coordinator ends them.
     abandoned: BTreeSet<(ProducerId, ProducerEpoch)>,
-    /// Those that a lost state has named.
+    /// Producer epochs that appeared in lost coordinator state, and may therefore be assigned again.
     forgotten: BTreeSet<(ProducerId, ProducerEpoch)>,
-    /// Those that have lost positions, or their markers, after a compaction.
+    /// Producer epochs that have lost committed positions, or the markers for them, after a compaction.
     reverted: BTreeSet<(ProducerId, ProducerEpoch)>,
 }
 
@@ -89,7 +93,8 @@ impl Transactions {
         partition: i32,
         originals: &Range<Offset>,
     ) {
-        // Two clients with one epoch both get the next one, because the second EndTxn looks like a retry.
+        // If two clients share an epoch, both also get the next one, because the second EndTxn looks like a
+        // retry.
         let is_shared = *self.clients.entry(producer).or_insert(client) != client;
         if is_shared && self.may_repeat((producer.0, producer.1 - 1)) {
             self.forgotten.insert(producer);
@@ -98,7 +103,7 @@ impl Transactions {
         self.begun.insert(transaction, Begun { producer, partition, originals: originals.clone() });
     }
 
-    /// Notes the allowed loss of a batch.
+    /// Records the allowed loss of a batch.
     pub(super) fn lost(&mut self, batch: &Batch) {
         let facts = &batch.facts;
         if facts.transactional {
@@ -110,7 +115,8 @@ impl Transactions {
         }
     }
 
-    /// Notes the allowed loss of a batch of `__transaction_state`. The coordinator may use its epochs again.
+    /// Records the allowed loss of a batch of `__transaction_state`. The coordinator may assign its producer
+    /// epochs again.
     pub(super) fn lost_state(&mut self, batch: &Batch) {
         let Payload::Records(records) = &*batch.payload else { return };
         for (key, value) in records {
@@ -123,17 +129,18 @@ impl Transactions {
         }
     }
 
-    /// Notes the allowed loss of a batch of `__consumer_offsets` after a compaction.
+    /// Records the allowed loss of a batch of `__consumer_offsets` after a compaction.
     pub(super) fn lost_positions(&mut self, batch: &Batch) {
         let facts = &batch.facts;
         if facts.transactional {
-            // A marker may have the epoch after that of its transaction.
+            // A marker's epoch may be one higher than that of its transaction.
             let epochs = facts.epoch - ProducerEpoch::from(facts.control)..=facts.epoch;
             self.reverted.extend(epochs.map(|epoch| (facts.producer_id, epoch)));
         }
     }
 
-    /// Notes a lost marker or state. Either may have the epoch after that of its transaction.
+    /// Records the loss of a marker or of coordinator state. The epoch in either may be one higher than that
+    /// of the transaction.
     fn abandon(&mut self, producer: ProducerId, epoch: ProducerEpoch) {
         let epochs = [(producer, epoch - 1), (producer, epoch)];
         self.broken.extend(epochs);
@@ -187,8 +194,8 @@ impl Transactions {
         })
     }
 
-    /// True if this original has a copy, and a later committed position may be lost. Compaction has removed
-    /// the positions before that one, so the copier begins again.
+    /// True if this original has been copied, but a later committed position may have been lost. Because
+    /// compaction has removed the earlier positions, the client then starts from the beginning again.
     fn is_reverted(&self, (partition, offset): (i32, Offset)) -> bool {
         let is_later_and_lost = |(transaction, it): (&u64, &Begun)| {
             (it.partition == partition && offset < it.originals.start)
@@ -200,14 +207,16 @@ impl Transactions {
 
     /// Drops these offsets from open transactions, because a later record has replaced them.
     ///
-    /// As in Kafka, the order of the records decides, and not that of the markers. Compaction does the same.
+    /// As in Kafka, the latest offset record wins regardless of the order of the markers. Compaction follows
+    /// the same rule.
     pub(super) fn supersede(&mut self, keys: &[Key]) {
         for part in self.open.values_mut() {
             part.positions.retain(|(key, _)| !keys.contains(key));
         }
     }
 
-    /// Notes a committed batch that belongs to a transaction. Returns the offsets that a marker commits.
+    /// Records a committed batch that belongs to a transaction. If it is a commit marker, returns the
+    /// consumer offsets that it commits.
     pub(super) fn written(
         &mut self,
         tp: TopicPartitionId,
@@ -285,7 +294,8 @@ impl Transactions {
         Ok(part.positions)
     }
 
-    /// Checks the outcome in a marker or in the answer to a client.
+    /// Checks that the outcome in a marker or in a response to a client agrees with all earlier ones for this
+    /// transaction.
     pub(super) fn decided(&mut self, transaction: u64, commit: bool) -> Result<(), Violation> {
         let first = *self.outcomes.entry(transaction).or_insert(commit);
         if first != commit && !self.is_broken(transaction) {

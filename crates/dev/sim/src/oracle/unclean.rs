@@ -1,13 +1,14 @@
-//! Checks of elections from outside the in-sync and eligible replicas. The new leader's log defines which
-//! records are committed. All other checks stay.
+//! Checks the election of a leader that was neither in the ISR nor an eligible leader replica. Afterwards,
+//! the new leader's log defines which records are committed, and all other checks continue on that basis.
 //!
-//! If the topic or the operator allows an unclean election, the leader may lack any record. Every other such
-//! election is a recovery: the leader may lack a committed record only if `min.insync.replicas` nodes have
-//! lost it, and no replica that the election had to wait for has it.
+//! If the topic's configuration or the operator allows an unclean election, the leader may lack any record.
+//! Every other such election is a *recovery*, in which the leader may lack a committed record only if
+//! `min.insync.replicas` nodes have lost it and no replica that the election had to wait for has it. The
+//! replicas that were last in sync or eligible are called *members* here.
 //!
-//! The election is committed before the new leader starts. Meanwhile the old leader may commit more records.
-//! When the new leader starts, the records that its log lacks are lost. Later reports from earlier epochs do
-//! not change the committed records.
+//! The election is committed before the new leader takes over, and the old leader may commit more records in
+//! between. The records that the new leader's log lacks therefore count as lost only when it takes over. From
+//! then on, events from earlier epochs no longer change the committed records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,15 +38,19 @@ struct Election {
     epoch: LeaderEpoch,
     /// True if the topic or the operator allows the loss of records.
     allowed: bool,
-    /// The replicas whose records the leader must have otherwise.
+    /// The replicas that the election had to wait for. Unless `allowed` is set, the leader must have their
+    /// records.
     due: Vec<NodeId>,
     /// The replicas that were last in sync or eligible.
     members: Vec<NodeId>,
-    /// True if this election has not waited for some replica, or an earlier one whose leader has not started.
+    /// True if a replica was not waited for, either by this election or by an earlier one whose leader has
+    /// not taken over yet.
     has_skipped: bool,
-    /// True if the topic or the operator has asked for this election, or for such an earlier one.
+    /// True if the topic's configuration or the operator requested this election, or an earlier one whose
+    /// leader has not taken over yet.
     has_consent: bool,
-    /// The winner's log end, if all its records were deleted. The bucket may add others before it leads.
+    /// The winner's log end offset, if all its records were deleted. It may adopt more records from remote
+    /// storage before it takes over.
     empty_at: Option<Offset>,
     /// The start of each log when it was reported. The controller cannot know of later deletions.
     starts: BTreeMap<NodeId, Offset>,
@@ -54,13 +59,14 @@ struct Election {
 /// The effects of unclean elections on one partition.
 #[derive(Default)]
 pub(super) struct Unclean {
-    /// Elections whose leaders have not started yet, oldest first.
+    /// Elections whose leaders have not taken over yet, oldest first.
     awaited: Vec<Election>,
-    /// Epochs of the elections that were unclean or lost records, and whose leaders have started.
+    /// The epochs of the elections that were unclean or lost records, and whose leaders have taken over.
     pub(super) epochs: BTreeSet<LeaderEpoch>,
-    /// The last of these epochs that began with consent, or with a checked loss.
+    /// The latest of `epochs` that began with the operator's consent, or with a loss that has been checked.
     last_loss: Option<LeaderEpoch>,
-    /// The log end of the last of these leaders at its start. Its log may have gaps before this offset.
+    /// The log end offset of the latest leader in `epochs` when it took over. Its log may have gaps before
+    /// this offset.
     pub(super) damaged_before: Offset,
     /// The first record of that leader's log, with its offset.
     pub(super) first: Option<(Offset, Entry)>,
@@ -70,8 +76,9 @@ pub(super) struct Unclean {
     pub(super) has_election: bool,
     /// Offsets in the gaps of elected logs, each with the epoch of the last such election.
     gaps: BTreeMap<Offset, LeaderEpoch>,
-    /// Committed batches behind a gap of the elected log, by base offset and content, until they are
-    /// committed again. The checks of transactions and queues do not excuse them.
+    /// Committed batches that follow a gap in the elected log, by base offset and content, until they are
+    /// committed again. They were not lost, so the checks of transactions and share groups do not excuse
+    /// them.
     pub(super) survivors: BTreeSet<(Offset, u64)>,
     /// Committed records that were lost: offset, batch, index in the batch, leader epoch.
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
@@ -104,20 +111,21 @@ impl Unclean {
 }
 
 impl History {
-    /// True if an unclean election is committed but its leader has not started. Until the leader starts, no
-    /// replica needs the committed records.
+    /// True if an unclean election is committed but its leader has not taken over. Until then, no replica is
+    /// required to have the committed records.
     pub(super) fn awaits_unclean(&self) -> bool {
         !self.unclean.awaited.is_empty()
     }
 
-    /// True if the next leader that has started after `epoch` was elected uncleanly.
+    /// True if the next leader that took over after `epoch` was elected uncleanly.
     pub(super) fn has_unclean_successor(&self, epoch: LeaderEpoch) -> bool {
         let unclean = self.unclean.epochs.range(epoch + 1..).next();
         unclean.is_some_and(|unclean| self.leaders.range(epoch + 1..*unclean).next().is_none())
     }
 
     /// Returns the offset of the first committed record that `log` lacks, or the end of the committed
-    /// records. Deleted records do not count. Nor do the gaps of earlier leaders, which no report shows.
+    /// records. Deleted records are ignored, and so are the gaps of earlier leaders, because log reports do
+    /// not show them.
     fn kept_by(&self, log: Option<&Log>) -> Offset {
         let has =
             |log: &Log, offset| self.is_in(log, offset) || (offset < log.end() && self.was_in_gap(offset));
@@ -125,11 +133,12 @@ impl History {
         lacked.unwrap_or(Offset::MAX).max(self.deleted).min(self.end())
     }
 
-    /// True if the election had to prefer `other` to the `winner`, or had to wait for an operator.
+    /// True if the election should have chosen `other` instead of `winner`, or should have waited for an
+    /// operator. Only differences that the controller can see in the log reports count.
     fn beats(&self, (node, other): (NodeId, &Log), winner: &Log, election: &Election) -> bool {
         let is_member = election.members.contains(&node);
         let reported_start = election.starts.get(&node).copied().unwrap_or(other.start());
-        // A report has only the last epochs, which may not reach back to the end of the winner's log.
+        // A log report has only the latest epochs, which may not reach back to the end of the winner's log.
         let from = other.start().max(winner.end() - 1);
         let later_epochs =
             other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
@@ -145,8 +154,9 @@ impl History {
         is_visible && self.kept_by(Some(other.files())) > self.kept_by(Some(winner))
     }
 
-    /// Checks a recovery whose winner has lost its oldest files. Only a member may lead without committed
-    /// records at its start, and only if no intact member has them. Later records need the usual excuse.
+    /// Checks a recovery whose winner has lost its oldest segments. It may lead without the committed records
+    /// in them only if it is a member, and no intact member has those records. Any later record that it lacks
+    /// needs the usual excuse.
     fn check_lost_start(
         &self,
         (node, log): (NodeId, &Log),
@@ -171,7 +181,7 @@ impl History {
                 format!("{tp:?}: node {node} leads without its oldest records"),
             );
         }
-        // The records after a gap have received the epoch in which the winner leads.
+        // The records after a gap were restamped with the epoch in which the winner leads.
         let is_restamped = |offset: Offset| {
             let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
             log.entry(offset) == Some(Entry { leader_epoch: epoch, ..committed })
@@ -181,7 +191,8 @@ impl History {
         self.check_excuses(tp, log, others)
     }
 
-    /// Checks the excuse for each committed record at these offsets that the winner's `log` lacks.
+    /// Checks that the loss of each committed record at these offsets that the winner's `log` lacks is
+    /// excused.
     fn check_excuses(
         &self,
         tp: TopicPartitionId,
@@ -192,7 +203,8 @@ impl History {
         lacked.try_for_each(|offset| self.durability.check_excuse(tp, offset))
     }
 
-    /// Checks the late commit of a leader that a recovery has replaced. A mere timeout excuses no loss.
+    /// Checks the records that a leader commits after a recovery has deposed it. A timeout alone does not
+    /// excuse losing them.
     pub(super) fn check_late_commit(
         &self,
         (node, log): (NodeId, &Log),
@@ -244,7 +256,8 @@ impl History {
         self.unclean.skipped_logs && (self.is_gap(offset) || was_in_gap)
     }
 
-    /// Returns the lost batches from `fork` on. The committed ones that `log` still has become survivors.
+    /// Splits the batches from `fork` on into the committed ones that `log` still has, which become
+    /// `survivors`, and the lost ones, which are returned.
     fn sort_out(&mut self, fork: Offset, log: Option<&Log>) -> Vec<Batch> {
         let key = |batch: &Batch| (batch.facts.base_offset, batch.content);
         let survives = |batch: &Batch| {
@@ -260,7 +273,7 @@ impl History {
         lost
     }
 
-    /// Lets the log of the leader that was `elected` in this epoch define what is committed.
+    /// Makes the log of the leader of epoch `elected` the new definition of what is committed.
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
         self.unclean.epochs.insert(elected);
         self.unclean.damaged_before = log.end();
@@ -271,7 +284,8 @@ impl History {
             self.unclean.note_lost(offset, entry);
         }
         self.recommit(fork, elected, log);
-        // The high watermark begins at the first offset of the log, without a move.
+        // The high watermark begins at the log start offset, so no later advance would commit the gap before
+        // it.
         while self.end() < log.start() && log.entry(self.end()).is_none() && self.commit_gap(elected) {}
         let gaps: Vec<_> = (log.start()..log.end()).filter(|offset| log.entry(*offset).is_none()).collect();
         self.unclean.gaps.extend(gaps.iter().map(|offset| (*offset, elected)));
@@ -287,8 +301,8 @@ impl History {
         }
     }
 
-    /// Commits an offset without a record, if the gap comes from a damaged log that was the best one,
-    /// here or at the source of a mirror.
+    /// Commits the next offset as a gap and returns true, if the gap comes from a corrupt log that was
+    /// elected as the best one, in this cluster or in the source of a mirror.
     pub(super) fn commit_gap(&mut self, epoch: LeaderEpoch) -> bool {
         let is_allowed = self.end() < self.unclean.damaged_before || self.copies.gaps.contains(&self.end());
         if is_allowed {
@@ -298,8 +312,8 @@ impl History {
         is_allowed
     }
 
-    /// Commits records and gaps again that an earlier unclean election lost and that the new leader still
-    /// has. The leader's high watermark may already be past these records.
+    /// Restores to the committed history those records and gaps that an earlier unclean election lost, but
+    /// that the new leader still has. The leader's high watermark may already be past them.
     fn recommit(&mut self, from: Offset, elected: LeaderEpoch, log: &Log) {
         for offset in from..log.end() {
             let entry = log.entry(offset).unwrap_or(Entry::GAP);
@@ -314,7 +328,7 @@ impl History {
 }
 
 impl Oracle {
-    /// Checks a leader that starts.
+    /// Checks the log of a replica that takes over as leader.
     pub(super) fn led(
         &mut self,
         node: NodeId,
@@ -331,7 +345,7 @@ impl Oracle {
             if has_lost_start && !election.allowed {
                 history.check_lost_start((node, log), (tp, epoch), &election, disks)?;
             }
-            // The removal of the oldest files counts as a deletion. In a tiered log it leaves a gap instead.
+            // The loss of the oldest segments counts as a deletion. In a tiered log it leaves a gap instead.
             let mut deleted = Vec::new();
             if has_lost_start && log.remote_start().is_none() {
                 history.deleted = history.deleted.max(log.start().min(history.end()));
@@ -359,16 +373,18 @@ impl Oracle {
             let fork = history.lacks(Some(log), 0, Offset::MAX);
             let loses = fork.is_some();
             history.durability.removals.extend(fork.map(|fork| fork..Offset::MAX));
-            // An old leader that stays away may still commit records.
+            // An old leader that is still unreachable may continue to commit records.
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
-            // The leader was away during an earlier election, and still has the records that were lost then.
+            // The new leader may have been absent during an earlier election, and still have the records that
+            // were lost then.
             let is_lost = |it: Entry| {
                 history.unclean.lost.contains(&(history.end(), it.content, it.index, it.leader_epoch))
             };
             let revives = log.entry(history.end()).is_some_and(is_lost);
             let fork = fork.unwrap_or(history.end());
             let is_affected = loses || has_gap || revives || !history.unclean.survivors.is_empty();
-            // The checks of groups forget all offsets after a loss, and need the later ones again.
+            // The group checks forget all offsets after a loss, so they need to see the surviving commits
+            // again.
             let is_offsets = self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic);
             let lost = is_affected.then(|| history.sort_out(fork, (!is_offsets).then_some(log)));
             let is_lossy = election.allowed || has_remote_gap || loses || has_gap || revives;
@@ -385,7 +401,8 @@ impl Oracle {
             if let Some(lost) = lost {
                 self.lost(tp, &lost);
             }
-            // Nothing else deletes the records of a coordinator, so its checks do not expect that.
+            // The checks of internal topics do not expect deletions, because nothing else deletes their
+            // records. Report these as a loss instead.
             if !deleted.is_empty()
                 && self.image.topic_by_id(tp.topic).is_some_and(|it| is_internal_topic(&it.name))
             {
@@ -395,8 +412,8 @@ impl Oracle {
         self.partitions.entry(tp).or_default().led(node, tp, epoch, log)
     }
 
-    /// Commits the records below a new leader's first high watermark, if they were committed before a loss.
-    /// A checkpoint from before that loss can have this high watermark.
+    /// Commits the records below a new leader's initial high watermark, provided that they were already
+    /// committed before a loss. That high watermark can come from a checkpoint that predates the loss.
     pub(super) fn inherited(
         &mut self,
         node: NodeId,
@@ -425,7 +442,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Notes removed replicas, and leaders that were elected from outside the in-sync and eligible replicas.
+    /// Records removed replicas, and leaders that were elected although they were neither in sync nor
+    /// eligible.
     pub(super) fn note_elections(&mut self, before: &Image, tps: &[TopicPartitionId], disks: &Disks<'_>) {
         for tp in tps {
             let (Some(old), Some(after)) = (
@@ -451,13 +469,13 @@ impl Oracle {
             let is_enabled =
                 before.configs.topic_value(&topic.name, UNCLEAN_ELECTION).is_some_and(|it| &**it == "true");
             let history = self.partitions.entry(*tp).or_default();
-            // An election that only ends the wait for a dead broker must not excuse a faulty move.
+            // An election that only ends the wait for a dead broker must not hide a bug in a reassignment.
             let allowed = is_enabled
                 || is_asked(Risk::UncleanElection)
                 || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
-                // A hung disk, old metadata or lost messages can keep a broker from reporting its log.
+                // A hung disk, stale metadata or lost messages can keep a broker from reporting its log.
                 let has_reported =
                     |broker_epoch| self.reports.has_arrived(broker_epoch, (*tp, old.leader_epoch));
                 dir == directory::WITHDRAWN
@@ -465,10 +483,10 @@ impl Oracle {
                         .broker(*node)
                         .is_some_and(|it| it.is_active() && it.has_online_dir(dir) && has_reported(it.epoch))
             };
-            // After the timeout, the election need not wait for a replica that stays away.
+            // After the timeout, the election need not wait for a replica that is still absent.
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
-            // No report shows which of two contradicting logs has the committed records.
+            // If two logs conflict, their reports cannot show which of them has the committed records.
             let is_chosen = is_asked(Risk::EndOfWait) && lacks_proof(*tp, old, disks);
             let is_contested = |node: &NodeId| {
                 let mut others = old.replicas.iter().filter_map(|other| disks.log(*other, *tp));
@@ -506,8 +524,8 @@ impl Oracle {
     }
 }
 
-/// True if a decision leaves a partition without in-sync and eligible replicas, although an old one could
-/// stay.
+/// True if a metadata change leaves a partition without any in-sync or eligible replica, although one of the
+/// previous ones could have stayed.
 ///
 /// An old in-sync or eligible replica may be removed only if its broker registers after an unclean shutdown,
 /// or leaves the cluster.
@@ -525,17 +543,18 @@ pub(super) fn abandons(old: &Partition, after: &Partition, facts: &[Fact]) -> bo
 
 /// True if a cancelled reassignment leaves no old in-sync replica.
 ///
-/// Before the cancellation, only added replicas were in sync. As in Kafka, the first of the old replicas
-/// becomes the in-sync set, even if it is fenced.
+/// This happens if only the added replicas were in sync before the cancellation. As in Kafka, the ISR is then
+/// set to the first of the original replicas, even if that one is fenced.
 pub(super) fn is_reverted_uncleanly(old: &Partition, after: &Partition) -> bool {
     let is_moving = |it: &Partition| !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty();
     is_moving(old) && !is_moving(after) && !after.isr.iter().any(|member| old.is_in_sync(*member))
 }
 
-/// True if the new leader was eligible, or if a member of the old in-sync set remains. Then the leader has
-/// all records.
+/// True if the new leader was eligible, or if a member of the old ISR remains. In both cases the leader has
+/// all committed records.
 ///
-/// A withdrawn replica can start over while it is still listed as eligible. Only a recovery may elect it.
+/// A replica that has marked itself ineligible can begin a resync while it is still listed among the eligible
+/// leader replicas, so only a recovery may elect it.
 fn is_clean(old: &Partition, after: &Partition) -> bool {
     let is_withdrawn = after.directory_of(after.leader) == Some(directory::WITHDRAWN);
     let is_eligible = old.elr.contains(&after.leader) && !is_withdrawn;

@@ -1,6 +1,8 @@
-//! The reasons for which a partition may wait for an operator, as `docs/durability.md` lists them.
+//! Decides whether a leaderless partition has one of the reasons to wait for an operator that
+//! `docs/durability.md` lists.
 //!
-//! The operator ends only these waits. Any other one lasts until the run fails.
+//! The simulated operator intervenes only in those cases. A partition that waits for any other reason stays
+//! without a leader, which fails the run.
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use super::{Disks, Oracle};
 use crate::log::Log;
 
 impl Oracle {
-    /// Returns a partition that has no leader, and a reason to wait.
+    /// Returns a partition that has no leader, and has a documented reason to wait for an operator.
     pub(crate) fn needs_operator(&self, disks: &Disks<'_>) -> Option<(Arc<str>, i32)> {
         let all = self.image.topics.iter().flat_map(|topic| topic.iter().map(move |it| (topic, it)));
         let waiting = all.filter(|(topic, (partition, assigned))| {
@@ -22,8 +24,9 @@ impl Oracle {
         waiting.map(|(topic, (partition, _))| (Arc::clone(&topic.name), partition)).min()
     }
 
-    /// True if the partition waits for a broker that never returns. The timeout ends the wait for other
-    /// replicas than members, but only the short one fits into a run.
+    /// True if the partition waits for a broker that will never return. The recovery timeout ends the wait
+    /// for replicas that were neither in sync nor eligible, but only the shortened timeout expires within a
+    /// run.
     fn awaits_dead(&self, partition: &Partition) -> bool {
         let awaited =
             if self.variant.ends_recovery_wait { members(partition) } else { partition.replicas.clone() };

@@ -1,8 +1,11 @@
-//! Checks that compare the two clusters, by their disks and by the records of their oracles.
+//! Checks that compare the two clusters, using their disks and the histories that their oracles keep.
 //!
-//! - The source has committed each copied batch, behind the same predecessor. So a copy is a prefix.
-//! - A topic becomes writable without an open transaction, and without a group beyond its end.
-//! - After a planned switch, it has all records and offsets that the source had before the last round.
+//! - Every mirrored batch was committed in the source cluster after the same preceding record, so a mirrored
+//!   partition is a prefix of its source.
+//! - When a topic becomes writable, it has no open transaction, and no group has committed an offset beyond
+//!   its end.
+//! - After a planned cutover, the topic has all records and committed offsets that the source had before the
+//!   last round of the drain.
 //!
 //! Each cluster's own oracle checks that replicas agree, and that no acknowledged batch is dropped.
 
@@ -20,7 +23,7 @@ use crate::{
     world::World,
 };
 
-/// Content, base offset and leader epoch of a batch. Contents are unique among both clusters.
+/// The content id, base offset and leader epoch of a batch. Content ids are unique across both clusters.
 type Identity = (u64, Offset, LeaderEpoch);
 /// Topic and index of a partition.
 type Name = (&'static str, i32);
@@ -50,11 +53,11 @@ fn losses(oracle: &Oracle) -> BTreeMap<Name, usize> {
     partitions().chain([(OFFSETS_TOPIC, 0)]).map(|it| (it, oracle.synced_losses(it.0, it.1))).collect()
 }
 
-/// The state before the last round of a planned switch.
+/// What a planned cutover must preserve: the state before the last round of the drain.
 pub(super) struct Promise {
     /// The committed batches of the source.
     batches: BTreeMap<Name, BTreeSet<Identity>>,
-    /// The source's last commit in each partition of the input.
+    /// The source's last offset commit for each partition of the input topic.
     commits: Vec<Option<(u64, Offset)>>,
     losses: BTreeMap<Name, usize>,
     /// False if the operator was told that the group keeps its own offsets.
@@ -81,11 +84,14 @@ impl Promise {
 pub(super) struct Checks {
     /// The batches that were below a leader's high watermark in each cluster, each with its predecessor.
     served: [BTreeMap<Identity, (BatchInfo, Option<Entry>)>; 2],
-    /// The offsets that a leader has lacked while its cluster owned the partition. A copy has no other gaps.
+    /// The offsets that a leader has lacked while its cluster owned the partition. A mirrored partition must
+    /// have no other gaps.
     gaps: BTreeSet<(Name, Offset)>,
-    /// The partitions whose switch has begun and is not checked yet, with their cluster.
+    /// The partitions whose cutover has begun but has not been checked yet, each with the index of its
+    /// cluster.
     switching: Vec<(usize, Name)>,
-    /// The allowed losses of synced records before that switch. A further one excuses its partition.
+    /// The number of allowed losses of synced records before that cutover. A further loss exempts its
+    /// partition from the checks.
     losses: BTreeMap<Name, usize>,
     promise: Option<Promise>,
     pub(super) counts: MirrorCounts,
@@ -100,7 +106,7 @@ impl Checks {
         self.promise = promise;
     }
 
-    /// Checks a note of a node in the cluster `side`.
+    /// Checks an event that a node in cluster `side` has reported.
     pub(super) fn on(
         &mut self,
         worlds: &[World],
@@ -152,7 +158,8 @@ impl Checks {
         Ok(())
     }
 
-    /// Notes the gaps of a new leader. Returns the first one that has arisen within a copy.
+    /// Records the gaps in a new leader's log. Returns the first gap that arose in a mirrored partition
+    /// instead of coming from its source.
     fn new_gap(
         &mut self,
         oracle: &Oracle,
@@ -184,7 +191,7 @@ impl Checks {
         }
         unless("switch-ends-transactions", open_transaction(copy, name))?;
         if let Some(promise) = &self.promise {
-            // A power cut at the source may have taken records since.
+            // A power failure in the source cluster may have destroyed records since then.
             let due = &promise.batches[&name] & &committed(source, name);
             let missing = (&due - &committed(copy, name)).pop_first();
             unless("planned-switch-is-exact", missing.map(|it| format!("{name:?} lacks the batch {it:?}")))?;
@@ -204,7 +211,8 @@ impl Checks {
         }
         let promised =
             self.promise.as_ref().filter(|it| it.has_offsets).and_then(|it| it.commits[index as usize]);
-        // A late transaction may have committed since. Markers at the end of the log need no reader.
+        // A late transaction may have committed a newer offset since then. Offsets are compared only up to
+        // the last data record, because a consumer need not read the markers after it.
         let allowed: Vec<_> =
             source.commits(index).into_iter().skip_while(|it| Some(*it) != promised).collect();
         let data_end = batches.iter().rfind(|it| !it.facts.control).map_or(0, |it| it.facts.last_offset + 1);

@@ -1,4 +1,5 @@
-//! The course of a run: copy, switch, fail back, and again, as in `docs/mirrors.md`.
+//! The operator's script for a run with two clusters: mirror, cut over, fail back, and repeat, as described
+//! in `docs/mirrors.md`.
 
 use ottla_mirror_state::{Change, stored::Mirror};
 
@@ -14,15 +15,16 @@ use crate::{
 };
 
 const PRODUCER: Addr = 1100;
-/// Addresses of the clients with transactions. Each reads one partition.
+/// The addresses of the transactional clients. Each reads one partition.
 const COPIERS: std::ops::Range<Addr> = 1400..1402;
-/// Virtual time in microseconds for which a disaster cuts the link. The switch must end before that.
+/// Virtual time in microseconds for which the link is down in a disaster. The cutover must complete without
+/// it.
 const DISASTER_US: u64 = 3_600_000_000;
-/// Most attempts of one planned switch. Then the run fails.
+/// The maximum number of attempts at one planned cutover before the run fails.
 const MAX_DRAINS: usize = 10;
 
-/// Replaces the idempotent producer. It gets its ids from the broker with the lowest ones, because those are
-/// most likely to equal ids of the other cluster.
+/// Replaces the idempotent producer. It gets its producer ids from the broker with the lowest ones, because
+/// those are the most likely to collide with ids of the other cluster.
 fn start_producer(world: &mut World) {
     let blocks = world.nodes.values().filter_map(|node| Some(node.broker.as_ref()?.producer_ids.clone()));
     let lowest = blocks.filter_map(|ids| Some((ids.take().ok()?, ids))).min_by_key(|(next, _)| *next);
@@ -72,7 +74,7 @@ impl Pair<'_> {
             Ok(pair.worlds.iter().all(is_founded).then_some(()).ok_or("topics are missing".to_owned()))
         })?;
         start_producer(self.source());
-        // The producer takes the first ids, as that of the standby will.
+        // Let the producer take the first ids, as the standby's producer will too.
         self.run_for(400_000)?;
         start_copiers(self.source());
         for world in self.worlds.iter_mut() {
@@ -82,7 +84,8 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Makes the standby a copy. A producer keeps trying to write to it.
+    /// Makes the standby mirror the source, and starts a producer that keeps trying to write to the read-only
+    /// topics.
     fn start_mirror(&mut self) -> Result<(), Violation> {
         self.cut_until = 0;
         COPIERS.for_each(|addr| self.standby().remove_client(addr));
@@ -106,7 +109,7 @@ impl Pair<'_> {
         if self.rng.permille(500) {
             self.switch_as_planned()?;
         } else {
-            // The applications of the source go on, so the logs diverge.
+            // The applications keep running in the source cluster, so the logs diverge.
             if self.rng.permille(700) {
                 self.cut_link(DISASTER_US);
                 self.work(500_000)?;
@@ -127,7 +130,8 @@ impl Pair<'_> {
         kill_applications(self.source());
         let (promise, mut logs) = self.drain()?;
         self.checks.begin_switch(self.worlds, self.standby, Some(promise));
-        // Few switches meet a loss. A higher end looks the same to the brokers, so they cancel more often.
+        // Data loss during a cutover is rare. An end offset that is too high looks the same to the brokers,
+        // and makes them cancel the cutover more often.
         let first = logs.topics.values_mut().find_map(|topic| topic.partitions.first_mut()?.as_mut());
         if let Some(partition) = first
             && self.rng.permille(300)
@@ -143,7 +147,8 @@ impl Pair<'_> {
         wrong("switch-ends", "the brokers cancel each planned switch".to_owned())
     }
 
-    /// Begins a switch, and waits for its end. False if the brokers have canceled it for a topic.
+    /// Begins a cutover and waits until it has ended. Returns false if the brokers have canceled it for a
+    /// topic.
     fn stop(&mut self, change: &dyn Fn() -> Change) -> Result<bool, Violation> {
         self.until("switch-ends", |pair| pair.alter(change()))?;
         self.until("switch-ends", |pair| {

@@ -1,4 +1,4 @@
-//! The actions of `kafka-cluster-mirrors`, with the real [`Drain`]. All go to the standby.
+//! Simulates `kafka-cluster-mirrors`, using the real [`Drain`] logic. All requests go to the standby cluster.
 
 use ottla_controller_core::Answer;
 use ottla_mirror_core::{
@@ -17,14 +17,14 @@ use crate::{
     skew::Skew,
 };
 
-/// Longest wait of the tool for a response, in microseconds. A later response is missing.
+/// The tool's request timeout in microseconds. A response that arrives later counts as missing.
 const TIMEOUT_US: u64 = 1_500_000;
 
 pub(super) fn names() -> Vec<String> {
     TOPICS.iter().map(|(name, _)| (*name).to_owned()).collect()
 }
 
-/// Checks that a report shows these topics as copies.
+/// Checks that `status` shows these topics as mirror topics.
 fn check_copies(status: &Status, names: &[String]) -> Result<(), String> {
     let is_copy = |name: &str| status.topics.get(name).is_some_and(|topic| topic.state().is_copy());
     names.iter().find(|name| !is_copy(name)).map_or(Ok(()), |name| Err(format!("{name} is no copy")))
@@ -69,13 +69,13 @@ impl Pair<'_> {
         })
     }
 
-    /// Returns the topics that are copies in the committed metadata.
+    /// Returns the topics that are mirror topics according to the committed metadata.
     pub(super) fn copies(&mut self) -> Vec<String> {
         let topics = MirroredTopic::all(&self.standby().oracle.image, MIRROR);
         topics.iter().filter(|it| it.state.is_copy()).map(|it| it.topic.name.to_string()).collect()
     }
 
-    /// Succeeds if all partitions are being copied.
+    /// Succeeds if all partitions are being mirrored without a problem.
     pub(super) fn watch(&mut self) -> Attempt {
         self.ask(&Action::CopyTopics)?;
         let status = self.ask(&Action::Describe)?;
@@ -84,7 +84,7 @@ impl Pair<'_> {
         Ok(waiting.map_or_else(|| check_copies(&status, &names()), |partition| Err(format!("{partition:?}"))))
     }
 
-    /// Agrees to each truncation that a report asks for, like `--recover --truncate`.
+    /// Approves each truncation that `status` asks for, like `--recover --truncate`.
     fn recover(&mut self, status: &Status) -> Result<(), Violation> {
         let mut ends = Vec::new();
         let mut consents = Vec::new();
@@ -101,15 +101,15 @@ impl Pair<'_> {
         if !ends.is_empty() {
             let lowered = self.ask(&Action::LowerOffsets(ends))?;
             if !lowered.topics.is_empty() && lowered.covers_all_groups() {
-                // After a failure, the next report asks again.
+                // If this fails, the next status asks for the truncation again.
                 let _ = self.alter(Change::Recover(consents))?;
             }
         }
         Ok(())
     }
 
-    /// Waits until the rounds of `--stop --drain` allow the switch. Returns what the switch must keep, and
-    /// the last report about the logs.
+    /// Repeats the rounds of `--stop --drain` until they allow the cutover. Returns what the cutover must
+    /// preserve, and the last status of the logs.
     pub(super) fn drain(&mut self) -> Result<(Promise, Status), Violation> {
         let mut logs = Status::default();
         let mut drain = Drain::default();
@@ -126,12 +126,12 @@ impl Pair<'_> {
                 offsets: pair.ask(&Action::CopyOffsets)?,
                 logs: pair.ask(&Action::Measure)?,
             };
-            // The tool tells the operator that such a group keeps its own offsets.
+            // The tool warns the operator that a group that is active in the standby keeps its own offsets.
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
             let verdict = drain.judge(&round, began, Skew::TRUE.local(pair.now()));
             pair.recover(&round.logs)?;
             logs = round.logs;
-            // A late request of a canceled switch may have stopped a topic again.
+            // A delayed request from a canceled cutover may have stopped the mirroring of a topic again.
             let copies = pair.copies();
             Ok(verdict.and_then(|()| check_copies(&logs, &copies)))
         })?;

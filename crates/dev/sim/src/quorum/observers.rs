@@ -34,7 +34,7 @@ impl Controller {
         self.waiting.push(Waiting { to, id, request, deadline });
     }
 
-    /// Answers the fetches that have news or have waited long enough.
+    /// Responds to the waiting fetches that have new records or an error, or whose maximum wait has passed.
     pub(super) fn serve_observers(&mut self, env: &mut Env<'_>, disk: &QuorumDisk) {
         for waiting in std::mem::take(&mut self.waiting) {
             let asked = &waiting.request.topics[0].partitions[0];

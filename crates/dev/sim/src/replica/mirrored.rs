@@ -23,7 +23,8 @@ impl Replica {
         }
     }
 
-    /// Appends batches of the source. With `start`, it first replaces the log by an empty one there.
+    /// Appends batches from the source cluster. If `start` is given, first replaces the log with an empty one
+    /// that starts at that offset.
     pub(crate) fn append_copied(
         &mut self,
         env: &mut Env<'_>,
@@ -40,7 +41,8 @@ impl Replica {
         }
     }
 
-    /// Writes all markers of a switch. `None` unless this replica leads, and its mirror stops or has stopped.
+    /// Writes all markers of a cutover. Returns `None` unless this replica is the leader and its mirror is
+    /// stopping or stopped.
     pub(crate) fn end_copy(&mut self, env: &mut Env<'_>, log: &mut Log, old_ids: ProducerId) -> Option<()> {
         loop {
             let producers = self.partition.stop_markers(old_ids, 2)?;
@@ -82,7 +84,7 @@ impl Replica {
         self.publish(env, log, &effects);
     }
 
-    /// Finishes the ticket when all in-sync replicas have this leader's log.
+    /// Completes `ticket` once all in-sync replicas have this leader's entire log.
     pub(crate) fn secure_copy(&mut self, env: &mut Env<'_>, log: &Log, ticket: Ticket) {
         let end = self.partition.log_end();
         if env.hangs || self.partition.is_unconfirmed(end) {

@@ -1,6 +1,8 @@
-//! In some runs, the wall clock of one machine steps by days. Each node runs the real [`Keeper`].
+//! Simulates jumps of one machine's wall clock by days, and checks that the real [`Keeper`] on each node is
+//! not misled by them.
 //!
-//! A round of questions takes no time here. It reaches the running nodes to which no link is cut.
+//! A round in which a node queries the clocks of the others takes no virtual time here. It reaches all
+//! running nodes that are not separated from it by a network partition.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +18,13 @@ use crate::{
     skew::Skew,
 };
 
-/// Microseconds between two rounds of a node whose clock is confirmed. Other nodes ask at each event.
+/// Microseconds between two rounds of a node whose time is confirmed. Other nodes run a round at every event.
 const INTERVAL_US: u64 = 3_000_000;
-/// Microseconds between two steps of the wrong clock.
+/// Microseconds between two jumps of the faulty clock.
 const STEP_US: u64 = 7_000_000;
-/// Size of a step in milliseconds.
+/// The size of a jump in milliseconds.
 const STEP_MS: i64 = 30 * 86_400_000;
-/// Largest error of a node's time in milliseconds. A larger one fails the check.
+/// The largest error of a node's time that passes the check, in milliseconds.
 const MAX_ERROR_MS: i64 = 60_000;
 
 /// The times of a node or a client during one event.
@@ -33,7 +35,7 @@ pub(super) struct Times {
 
 /// The clocks of the running nodes.
 pub(super) struct Clocks {
-    /// Chooses the wrong machine and its steps. `None` in a run without steps.
+    /// Determines which machine has the faulty clock, and how it jumps. `None` in a run without jumps.
     seed: Option<u64>,
     /// Each node's keeper, with the time of its next round.
     keepers: BTreeMap<NodeId, (Keeper, u64)>,
@@ -44,14 +46,15 @@ impl Clocks {
         Self { seed, keepers: BTreeMap::new() }
     }
 
-    /// Forgets all that a process knew.
+    /// Discards the clock state of a process that has exited.
     pub(super) fn end(&mut self, id: NodeId) {
         self.keepers.remove(&id);
     }
 }
 
 impl World {
-    /// Returns the times of a node or a client, and checks that a node does not follow a wrong machine.
+    /// Returns the times of a node or a client, and checks that a node has not adopted the time of a faulty
+    /// clock.
     pub(super) fn times(&mut self, id: Addr) -> Result<Times, Violation> {
         let machine = self.machine_time(id);
         if self.clocks.seed.is_none() || !self.is_up(id) {

@@ -1,4 +1,4 @@
-//! Messages between nodes and clients: how they travel, and how connections break.
+//! Delivers messages between nodes and clients, and reports broken connections to them.
 
 use ottla_controller_core::Answer;
 use ottla_types::NodeId;
@@ -9,17 +9,18 @@ use crate::{
     population::MODERN_MEMBERS, replica::SYNC_MS,
 };
 
-/// Maximum delay in microseconds of a request that is ambiguous when it is late. The request is lost after
-/// that. The limit is shorter than all request timeouts.
+/// The maximum delay in microseconds of a request that could be applied to the wrong transaction if it
+/// arrived late. After that, the request is dropped. The limit is shorter than all request timeouts.
 const LATEST_US: u64 = 450_000;
-/// Time in microseconds for which a leader gets no metadata after it has missed a decision.
+/// Time in microseconds for which a leader receives no metadata after its AlterPartition response was
+/// dropped.
 const HIDDEN_US: u64 = 2_500_000;
 
-/// `reconnect.backoff.ms` in microseconds, in runs with two clusters. It saves many events.
+/// `reconnect.backoff.ms` in microseconds, for runs with two clusters, where it saves many events.
 const RECONNECT_US: u64 = 30_000;
 
-/// True if a message must be dropped. Its sender repeats it only after the limit, when the first one can no
-/// longer arrive.
+/// True if a message must be dropped because it has exceeded `LATEST_US`. Its sender retries only after that
+/// limit, so the original can never arrive after the retry.
 pub(super) fn is_too_late(message: &Message, sent: u64, now: u64) -> bool {
     message.is_ambiguous_when_late() && now > sent + LATEST_US
 }
@@ -103,7 +104,8 @@ impl World {
             return self.delay_metadata(to, HIDDEN_US);
         }
         if from == to && matches!(message, Message::Command { .. }) {
-            // The controller of the same process is near, but it must sync its decision.
+            // The controller in the same process is reached without the network, but it must still sync its
+            // decision to disk.
             let us = self.rng.between(100, SYNC_MS * 1000).unsigned_abs();
             return self
                 .after(us, Event::Deliver { from, to, incarnation, sent, message: Box::new(message) });
@@ -141,7 +143,8 @@ impl World {
         }
     }
 
-    /// True if a leader shall not learn the controller's decision about its in-sync set.
+    /// True if this is an AlterPartition response that is to be dropped, so that the leader does not learn
+    /// the controller's decision about its ISR.
     fn hides_decision(&mut self, message: &Message) -> bool {
         let Message::Answer { answer: Ok(answer), .. } = message else { return false };
         let is_on = self.variant.hides_decisions && !self.nemesis.is_over && self.known.has_random_faults;

@@ -1,4 +1,4 @@
-//! Notes of nodes and clients, for the oracle and the trace.
+//! Passes the events that nodes and clients report to the oracle and to the trace.
 
 use ottla_types::NodeId;
 
@@ -45,7 +45,7 @@ impl World {
         text
     }
 
-    /// Lets the due requests to remote storage take effect, and checks them.
+    /// Applies the requests to remote storage that are due, and checks them.
     pub(super) fn advance_remote(&mut self) -> Result<(), Violation> {
         for (at, request) in self.remote.advance(Skew::TRUE.local(self.now)) {
             if self.trace.is_on() {

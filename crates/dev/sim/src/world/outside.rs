@@ -1,4 +1,4 @@
-//! The world as one of two clusters.
+//! The operations that a [`World`] needs when it is one of two clusters (see `pair.rs`).
 
 use std::cmp::Reverse;
 
@@ -6,7 +6,7 @@ use super::{Event, World};
 use crate::{env::Addr, message::Message};
 
 impl World {
-    /// Lets the ids of this world begin far from those of another one.
+    /// Moves this world's ids far away from those of the other world, so that they do not collide.
     pub(crate) fn separate_ids(&mut self) {
         self.next_id = 1 << 30;
     }
@@ -16,7 +16,8 @@ impl World {
         self.queue.peek().map_or(u64::MAX, |Reverse(next)| next.at)
     }
 
-    /// Takes a message that has already passed the network of the other cluster.
+    /// Schedules the delivery, in `us` microseconds, of a message that has already crossed the other
+    /// cluster's network.
     pub(crate) fn admit(&mut self, us: u64, (from, to): (Addr, Addr), message: Box<Message>) {
         let incarnation = self.incarnation(to);
         self.after(us, Event::Deliver { from, to, incarnation, sent: self.now, message });
@@ -27,7 +28,7 @@ impl World {
         self.clients.remove(&addr);
     }
 
-    /// Ends all faults until [`resume_faults`](Self::resume_faults). Clients go on.
+    /// Ends all faults until [`resume_faults`](Self::resume_faults) is called. Clients keep running.
     pub(crate) fn suspend_faults(&mut self) {
         self.known.has_random_faults = false;
         self.known.operator_rests = true;

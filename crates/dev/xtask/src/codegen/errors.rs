@@ -9,9 +9,9 @@ use anyhow::Result;
 use super::names::field as field_name;
 use super::schema::{Field, Message};
 
-/// The error codes of a structure that Kafka counts.
+/// Which error codes of a structure Kafka counts.
 enum Counted {
-    /// All codes, also 0 for success, and also in versions that do not have the field.
+    /// All codes, including 0 for success, even in versions that do not have the field.
     All,
     /// Only the codes of versions that have the field.
     InItsVersions,
@@ -21,7 +21,8 @@ enum Counted {
 }
 
 impl Counted {
-    /// Returns the rule for a structure of a message. The message itself has its own name as structure.
+    /// Returns the rule for one structure of a message. For the top level, `structure` is the name of the
+    /// message.
     fn of(message: &str, structure: &str) -> Self {
         match (message, structure) {
             ("AddPartitionsToTxnResponse" | "FindCoordinatorResponse" | "OffsetFetchResponse", root)
@@ -66,7 +67,7 @@ pub(crate) fn generate(responses: &BTreeMap<i16, &Message>) -> Result<String> {
     Ok(out)
 }
 
-/// Writes the statements for a structure in the variable `from`.
+/// Writes the statements that report the error codes of the structure in the variable `from`.
 fn codes(out: &mut String, message: &Message, name: &str, fields: &[Field], from: &str) -> Result<()> {
     for field in fields {
         let place = format!("{from}.{}", field_name(&field.name));

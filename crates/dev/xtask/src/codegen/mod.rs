@@ -4,10 +4,11 @@
 //! committed. The schemas of Ottla's private APIs are in the repository. Their code goes to a directory of
 //! its own, so that it can be regenerated and checked without Kafka's jars.
 //!
-//! - `schema` reads the schemas. `plan` chooses the output for Kafka's, and `private` for Ottla's.
-//! - `structs` writes the types, and `records` the enums of persisted records.
-//! - `shapes` writes the tables of the guard, and `tables` the table of APIs.
-//! - `errors` writes functions that list the error codes in a response.
+//! - `schema` reads the schemas. `plan` decides what is generated from Kafka's, and `private` from Ottla's.
+//! - `structs` generates the types, and `records` the enums of persisted records.
+//! - `shapes` generates the tables with which the codec's `guard` module validates a message before decoding
+//!   it, and `tables` the table of APIs.
+//! - `errors` generates functions that list the error codes in a response.
 
 mod errors;
 mod names;

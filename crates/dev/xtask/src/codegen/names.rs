@@ -56,7 +56,7 @@ impl Versions {
             None => Self { from: number(text)?, to: number(text)? },
         };
         if range.from > range.to {
-            bail!("versions {text:?} run backwards");
+            bail!("the version range {text:?} ends before it starts");
         }
         Ok(range)
     }

@@ -94,7 +94,7 @@ fn format(text: &str) -> Result<String> {
     let feeder = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output()?;
     if feeder.join().is_err() || !output.status.success() {
-        bail!("rustfmt refused:\n{text}");
+        bail!("rustfmt failed on this code:\n{text}");
     }
     Ok(String::from_utf8(output.stdout)?)
 }

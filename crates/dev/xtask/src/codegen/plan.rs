@@ -1,4 +1,4 @@
-//! Chooses the output for each of Kafka's schemas.
+//! Decides which of Kafka's schemas are generated, and into which modules.
 
 use std::fmt::Write as _;
 
@@ -149,8 +149,8 @@ fn coordinator(schemas: &Schemas, out: &mut Output, module: &str, topic: &str, n
     group(out, module, &format!("The records of `{topic}`."), &messages, &all)
 }
 
-/// Generates a module per message below `module`, and a `module/mod.rs` that exports them again. `more` is
-/// added at its end.
+/// Generates a module per message below `module`, and a `module/mod.rs` that re-exports them. `more` is
+/// appended to that file.
 fn group(out: &mut Output, module: &str, about: &str, messages: &[&Message], more: &str) -> Result<()> {
     // Named modules and types take precedence over those of the glob import.
     let glob = if module == "messages" { "pub use kafka_protocol::messages::*;\n\n" } else { "" };

@@ -6,7 +6,7 @@ use super::output::Output;
 use super::schema::{Message, Schemas};
 use super::{errors, shapes, structs, tables};
 
-/// The lowest key of a private API. The product tells private APIs from Kafka's by this bound.
+/// The lowest key of a private API. Ottla uses this bound to distinguish its private APIs from Kafka's.
 const FIRST_KEY: i16 = 30_000;
 
 /// Generates all files.

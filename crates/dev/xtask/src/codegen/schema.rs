@@ -136,7 +136,7 @@ struct RawField {
     nullable_versions: Option<String>,
     tagged_versions: Option<String>,
     tag: Option<u16>,
-    // Null is a valid default, so a missing default needs another value than a default of null.
+    // Null is a valid default, so it must be distinguishable from a missing default.
     #[serde(default, deserialize_with = "present")]
     default: Option<Value>,
     #[serde(default)]
@@ -158,7 +158,7 @@ fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<V
 }
 
 impl Schemas {
-    /// Reads every schema below `directory`. Other JSON files are skipped.
+    /// Reads every `.json` file below `directory` as a schema. Other files are skipped.
     pub(crate) fn load(directory: &Path) -> Result<Self> {
         let mut found = BTreeMap::new();
         let mut open = vec![directory.to_owned()];

@@ -1,4 +1,5 @@
-//! Generates the tables of the guard, with the format of every request and response in every version.
+//! Generates tables that describe the wire format of every request and response in every version. The codec's
+//! `guard` module uses them to validate a message before decoding it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -59,8 +60,8 @@ pub(crate) fn apis(
     ))
 }
 
-/// Generates the formats of persisted records, with the names and meanings that their fields have in JSON.
-/// Records need no guard, because their generated decoders trust no length.
+/// Generates the formats of persisted records, with the names and types that their fields have in JSON.
+/// Records need no validation by the guard, because their generated decoders do not trust any length.
 pub(crate) fn records(messages: &[&Message], out: &mut Output) -> Result<()> {
     let mut body = String::from(
         "use crate::guard::FieldType::*;\nuse crate::guard::Shape;\nuse crate::persisted::json::Meaning::*;\n\
@@ -81,7 +82,7 @@ pub(crate) fn records(messages: &[&Message], out: &mut Output) -> Result<()> {
     Ok(())
 }
 
-/// The labels of the fields in a table.
+/// Whether the fields in a table are labeled with their JSON names and types.
 #[derive(Clone, Copy)]
 enum Labels {
     None,
@@ -146,13 +147,13 @@ fn kind(prefix: &str, ty: &Type) -> String {
     }
 }
 
-/// Returns a field's name in JSON: the schema's name with a small first letter.
+/// Returns a field's name in JSON, which is its name in the schema with a lowercase first letter.
 fn lower_first(name: &str) -> String {
     let mut chars = name.chars();
     chars.next().map(|first| first.to_lowercase().chain(chars).collect()).unwrap_or_default()
 }
 
-/// Returns the meaning of a field's bytes, or of the elements of an array.
+/// Returns the `Meaning` variant that says how to interpret a field's bytes, or the elements of an array.
 fn meaning(ty: &Type) -> &'static str {
     match ty {
         Type::Scalar("bool", _) => "Bool",

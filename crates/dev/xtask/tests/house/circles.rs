@@ -1,14 +1,15 @@
-//! Checks that no modules of a crate import each other in a circle.
+//! Checks that the modules of a crate have no import cycles.
 //!
-//! Modules with the same parent are compared, each together with its children. A child may use its parent. An
-//! import counts for the module that defines the name, also through re-exports. Method calls are not seen.
+//! Only sibling modules are compared, each together with its children, so a child may use its parent. An
+//! import counts as a dependency on the module that defines the name, even if it goes through re-exports.
+//! Dependencies through method calls are not detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{code, lines_without_tests, sources};
 use crate::verdict;
 
-/// The crates that must stay free of circles.
+/// The crates that must stay free of import cycles.
 const CRATES: &[&str] = &["config", "storage", "groups", "replica-manager", "tiered-manager"];
 
 /// The keywords that precede the name of an item.
@@ -31,7 +32,8 @@ fn tokens(text: &str) -> Vec<&str> {
     pairs.flat_map(|(word, mark)| [word, mark.trim()]).filter(|token| !token.is_empty()).collect()
 }
 
-/// Reads a path such as `a::{b, c::d}`, which is relative to `path`. Adds each of its ends to `found`.
+/// Reads a use tree such as `a::{b, c::d}`, relative to `path`, and adds the full path of each leaf to
+/// `found`.
 fn read_paths<'a>(tokens: &mut &[&'a str], mut path: Path<'a>, found: &mut Vec<Path<'a>>) {
     match tokens.split_off_first().copied().expect("a path is complete") {
         "{" => {
@@ -74,7 +76,7 @@ fn parse<'a>(path: &[&'a str], text: &'a str) -> Module<'a> {
     module
 }
 
-/// Returns the module that defines the item at `path`. `None` if the item is of another crate.
+/// Returns the module that defines the item at `path`, or `None` if the item belongs to another crate.
 fn owner<'a>(modules: &BTreeMap<Path<'a>, Module<'a>>, path: &[&'a str]) -> Option<Path<'a>> {
     let (at, module) = (0..=path.len()).rev().find_map(|len| modules.get_key_value(&path[..len]))?;
     let Some(&name) = path.get(at.len()).filter(|name| **name != "*" && !module.items.contains(**name))
@@ -88,7 +90,7 @@ fn owner<'a>(modules: &BTreeMap<Path<'a>, Module<'a>>, path: &[&'a str]) -> Opti
     })
 }
 
-/// Returns the imports that are part of a circle. `files` has the paths below `src`, and the texts.
+/// Returns the imports that are part of a cycle. `files` has each file's path below `src` and its text.
 fn circles(files: &[(&str, &str)]) -> Vec<String> {
     let mut modules = BTreeMap::new();
     for (file, text) in files {
@@ -104,7 +106,8 @@ fn circles(files: &[(&str, &str)]) -> Vec<String> {
             }
         }
     }
-    // An import of a circle has another one before it and after it.
+    // An edge on a cycle has both a predecessor and a successor, so remove all other edges until nothing
+    // changes.
     loop {
         let all = edges.clone();
         edges.retain(|(from, to)| all.iter().any(|it| it.1 == *from) && all.iter().any(|it| it.0 == *to));
@@ -122,7 +125,7 @@ fn modules_form_no_circles() {
         let files: Vec<_> =
             own.filter_map(|it| Some((it.path.to_str()?.split_once("/src/")?.1, it.text.as_str()))).collect();
         assert!(!files.is_empty(), "there is no crate {name}");
-        let rule = format!("Modules of {name} form a circle. Move shared data down, or the caller up:");
+        let rule = format!("Modules of {name} form a cycle. Move shared data down, or the caller up:");
         verdict(&rule, &circles(&files));
     }
 }

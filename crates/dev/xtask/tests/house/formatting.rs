@@ -1,4 +1,5 @@
-//! Checks the formatting rules that rustfmt does not enforce: the width of comments, and packed lines.
+//! Checks the formatting rules that rustfmt does not enforce: the width of comments, and the ban on
+//! constructs that pack several things into one line, such as `let (a, b) = (1, 2);`.
 
 use super::sources;
 use crate::verdict;
@@ -49,7 +50,7 @@ fn after_tuple(text: &str) -> Option<&str> {
     None
 }
 
-/// Returns the remedy if the first line of `code` begins a packed form.
+/// If `code` begins with a banned construct, returns what to write instead.
 fn remedy_for_packing(code: &str) -> Option<&'static str> {
     let line = code.lines().next()?;
     if line.split(".filter(").skip(1).any(|closure| closure.trim_start_matches("move ").starts_with("|_|")) {
@@ -90,5 +91,5 @@ fn lines_are_not_packed() {
             );
         }
     }
-    verdict("A line says one thing:", &wrong);
+    verdict("Do not pack several things into one line:", &wrong);
 }

@@ -125,7 +125,7 @@ fn tree(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns a path with its text, or `None` if it is no text file.
+/// Returns a path with the contents of its file, or `None` if it is not a text file.
 fn with_text(path: PathBuf) -> Option<(PathBuf, String)> {
     let text = std::fs::read_to_string(root().join(&path)).ok()?;
     Some((path, text))

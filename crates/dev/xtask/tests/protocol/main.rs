@@ -1,5 +1,6 @@
-//! Tests of the generated messages and records in `ottla-codec`. They instantiate every encoder and
-//! decoder. That crate's tests are optimised, so they would take two minutes to compile there.
+//! Tests of the generated messages and records in `ottla-codec`. They live here because they instantiate
+//! every encoder and decoder, which would take two minutes to compile in that crate, whose tests are built
+//! with optimizations.
 
 mod malformed;
 mod records;

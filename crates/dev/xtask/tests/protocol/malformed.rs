@@ -1,5 +1,5 @@
-//! Tests of malformed messages and records that Kafka can read, in every version. They have strings that are
-//! not UTF-8, and nulls written as other negative numbers than -1. Each must be decoded to the same values as
+//! Tests of malformed messages and records that Kafka nevertheless accepts, in every version: strings that
+//! are not UTF-8, and nulls encoded as negative lengths other than -1. Each must decode to the same values as
 //! in Kafka.
 
 use bytes::{Bytes, BytesMut};

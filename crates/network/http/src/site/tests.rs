@@ -43,8 +43,11 @@ fn is_open_only_when_there_are_neither_logins_nor_acls() {
     for (inner, more) in [("PLAINTEXT", acls), ("SSL", CERTIFICATES), ("SASL_SSL", "")] {
         let why = entrances(&broker("PLAINTEXT", inner, more), None).expect_err("closed");
         assert!(why.contains("clients of CLIENTS do not authenticate"), "{why}");
-        let remedy =
-            if inner == "SASL_SSL" { "web.login.listener to INNER." } else { "add a listener with SASL." };
+        let remedy = if inner == "SASL_SSL" {
+            "web.authentication.listener to INNER."
+        } else {
+            "add a listener with SASL."
+        };
         assert!(why.ends_with(remedy), "{why}");
     }
 }

@@ -178,7 +178,7 @@ impl InSync {
                     self.proposals.lock().insert(id);
                 }
                 IsrOutcome::Dropped(error) => {
-                    tracing::debug!("The in-sync set of {id:?} is not proposed again: {error}");
+                    tracing::debug!("The ISR of {id:?} is not proposed again: {error}");
                 }
             }
         }

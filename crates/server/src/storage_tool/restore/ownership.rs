@@ -28,7 +28,7 @@ pub(super) fn take(
     if !args.kafka_is_stopped && plan.last_unowned_copy().is_some_and(|at| takeover.was_silent_at(at)) {
         return Err(format!(
             "Kafka has copied segments to {bucket} after Ottla's last heartbeat, and may still run. Stop its \
-             brokers, and add --kafka-is-stopped. To try a restore beside them, add --drill"
+             brokers, and add --kafka-is-stopped. To try a restore beside them, add --test"
         ));
     }
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;

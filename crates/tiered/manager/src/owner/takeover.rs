@@ -78,7 +78,7 @@ impl Takeover {
                         self.claims.owner().map_or("a cluster".to_owned(), |one| one.identity.to_string());
                     return Err(format!(
                         "{bucket} belongs to {owner}, whose broker {node} is still running. Stop that cluster \
-                         first. To test a restore while it runs, use ottla storage restore --drill"
+                         first. To test a restore while it runs, use ottla storage restore --test"
                     ));
                 }
                 if is_last {

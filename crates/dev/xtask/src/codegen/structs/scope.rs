@@ -43,7 +43,7 @@ impl Flexible {
     }
 }
 
-/// True if the message has a floating-point field. Then its types cannot implement `Eq`.
+/// True if the message has a floating-point field, in which case its types cannot implement `Eq`.
 pub(super) fn floats(message: &Message) -> bool {
     let fields = message.structs.iter().flat_map(|s| &s.fields).chain(&message.fields);
     fields.into_iter().any(|field| field.ty == Type::Scalar("f64", 8))
@@ -128,7 +128,7 @@ impl Scope<'_> {
                 None => text.parse::<i64>()?.to_string(),
             },
             Type::String if text.is_empty() => return Ok(None),
-            _ => bail!("{text:?} is no default of {:?}", field.ty),
+            _ => bail!("{text:?} is not a valid default for {:?}", field.ty),
         }))
     }
 
